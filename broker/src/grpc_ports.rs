@@ -13,7 +13,6 @@ use understudy_proto::discard_previews_server::DiscardPreviewsServer;
 use understudy_proto::hibernation_server::HibernationServer;
 use understudy_proto::observation_server::ObservationServer;
 use understudy_proto::placement_server::PlacementServer;
-use understudy_proto::relays_server::RelaysServer;
 use understudy_proto::repairs_server::RepairsServer;
 use understudy_proto::replica_server::ReplicaServer;
 use understudy_proto::set_backups_server::SetBackupsServer;
@@ -45,7 +44,6 @@ pub(crate) fn serve_cluster(
         .add_service(repairs)
         .add_service(BacklogsServer::new(replica.clone()))
         .add_service(BacklogRunsServer::new(replica.clone()))
-        .add_service(RelaysServer::new(replica.clone()))
         .add_service(TunnelsServer::new(replica.clone()))
         .add_service(ObservationServer::new(replica))
         .add_service(SetBackupsServer::new(SetBackupService::new(recovery.clone())))

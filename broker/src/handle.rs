@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
-use understudy_core::{AdminCommand, AdminRequest, Core};
+use understudy_core::{AdminCommand, Core};
 use understudy_node::{
-    AdminOutcomes, AdminReply, ClientRoute, ControlEvent, ControlRequest, Event, Flow, Inspection, SEAL_CLAIMED, Shared,
+    AdminOutcomes, AdminReply, ClientRoute, ControlEvent, Event, Flow, Inspection, SEAL_CLAIMED, Shared,
 };
 use understudy_record::{Index, Position, QueueType, SealClaim, ShortStr};
 
@@ -64,7 +64,7 @@ impl CoreHandle {
 
     /// Seals or unseals the cluster. Returns the position beyond which a sealed cluster confirms nothing.
     pub(crate) async fn seal(&self, sealed: bool, claim: Option<SealClaim>) -> Result<Position, Status> {
-        match self.ask(|reply| ControlRequest::Seal(sealed, claim, reply).into()).await {
+        match self.ask(|reply| ControlEvent::Seal(sealed, claim, reply)).await {
             // Callers repeat a request after any other refusal.
             Err(RequestError::Refused(why)) if why.starts_with(SEAL_CLAIMED) => Err(Status::invalid_argument(why)),
             outcome => Ok(outcome?),
@@ -91,37 +91,32 @@ impl CoreHandle {
 
     /// Succeeds only if no later primary had changed anything when it was called (rule 5).
     pub(crate) async fn commit_barrier(&self) -> Result<(), RequestError> {
-        self.ask(|reply| ControlRequest::Barrier(reply).into()).await.map(drop)
+        self.ask(ControlEvent::Barrier).await.map(drop)
     }
 
     /// Applies the commands without validation or an audit entry, and waits for their commit.
     pub(crate) async fn administer(&self, commands: Vec<AdminCommand>) -> Result<AdminOutcomes, RequestError> {
-        self.request(commands.into_iter().map(Into::into).collect()).await
-    }
-
-    /// The same for any administrative request.
-    pub(crate) async fn request(&self, requests: Vec<AdminRequest>) -> Result<AdminOutcomes, RequestError> {
-        let (requests, is_given): (Vec<AdminRequest>, Vec<bool>) =
-            self.with_default_queue_type(requests).await.into_iter().unzip();
-        let outcomes: AdminOutcomes = self.ask(|reply| ControlRequest::Administer(requests, reply).into()).await?;
+        let (commands, is_given): (Vec<AdminCommand>, Vec<bool>) =
+            self.with_default_queue_type(commands).await.into_iter().unzip();
+        let outcomes: AdminOutcomes = self.ask(|reply| ControlEvent::Administer(commands, reply)).await?;
         Ok(outcomes.into_iter().zip(is_given).filter_map(|(outcome, is_given)| is_given.then_some(outcome)).collect())
     }
 
-    /// Adds a request after each that creates a virtual host, so that no queue is declared between them. Returns with
-    /// each request whether it was given.
-    async fn with_default_queue_type(&self, requests: Vec<AdminRequest>) -> Vec<(AdminRequest, bool)> {
-        let (mut all, queue_type) = (Vec::with_capacity(requests.len()), self.default_queue_type);
-        for request in requests {
-            let added: Option<ShortStr> = match &request {
+    /// Adds a command after each that creates a virtual host, so that no queue is declared between them. Returns with
+    /// each command whether it was given.
+    async fn with_default_queue_type(&self, commands: Vec<AdminCommand>) -> Vec<(AdminCommand, bool)> {
+        let (mut all, queue_type) = (Vec::with_capacity(commands.len()), self.default_queue_type);
+        for command in commands {
+            let added: Option<ShortStr> = match &command {
                 _ if queue_type == QueueType::Classic => None,
-                AdminRequest::Command { command: AdminCommand::AddVhost(spec), .. } => Some(spec.name.clone()),
+                AdminCommand::AddVhost(spec) => Some(spec.name.clone()),
                 _ => None,
             };
-            all.push((request, true));
+            all.push((command, true));
             if let Some(vhost) = added
                 && let Some(Some(vhost)) = self.inspect(move |core| (!core.has_vhost(&vhost)).then_some(vhost)).await
             {
-                all.push((AdminCommand::SetDefaultQueueType { vhost, queue_type }.into(), false));
+                all.push((AdminCommand::SetDefaultQueueType { vhost, queue_type }, false));
             }
         }
         all

@@ -11,7 +11,7 @@ use understudy_proto::control_server::ControlServer;
 
 use crate::control::ControlService;
 use crate::peers::{Tls, server_builder};
-use understudy_node::{ControlEvent, ControlRequest, Event};
+use understudy_node::{ControlEvent, Event};
 
 /// How often the heartbeat is updated. The liveness probe fails after 30 s without an update.
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -63,11 +63,7 @@ pub(crate) async fn stay_inactive(
                     _ = reply.send(Err(reason.clone()));
                 }
                 Some(Event::Control(ControlEvent::Shutdown)) | None => break,
-                Some(Event::Control(event)) => {
-                    if let Ok(ControlRequest::Administer(_, reply)) = event.try_into() {
-                        _ = reply.send(Err(reason.clone()));
-                    }
-                }
+                Some(Event::Control(ControlEvent::Administer(_, reply))) => _ = reply.send(Err(reason.clone())),
                 Some(_) => {}
             },
         }

@@ -97,7 +97,7 @@ async fn serve(config: Arc<Config>, runtimes: &Runtimes) -> anyhow::Result<()> {
         Ok(opened) => opened,
         Err(why) => return broker.stay_inactive(why, ports.cluster, event_inbox).await,
     };
-    crate::seal_mark::apply(&config, &journal, &broker.shared)?;
+    crate::seal_mark::apply(&config, &broker.shared);
     let me = Identity { name: config.name.clone(), store: journal.store_id(), process: broker.process };
     // Bound only now, so that an earlier client is refused at once and tries its next address.
     let listeners = ClientListeners::bind(&config)?;
@@ -442,15 +442,8 @@ impl Broker {
             grpc_ports::serve_group(listener, &link_host, management.clone());
         }
         let (cluster, received) = (config.cluster.clone(), metrics.received_bytes());
-        let replica = ReplicaService::new(
-            cluster,
-            core.clone(),
-            amqp.clone(),
-            metrics.clone(),
-            catch_ups,
-            addresses.clone(),
-            link_host.group.older_backups(),
-        );
+        let replica =
+            ReplicaService::new(cluster, core.clone(), amqp.clone(), metrics.clone(), catch_ups, addresses.clone());
         if let Some((listener, tls)) = ports.standby.zip(self.standby_tls.as_ref()) {
             serve_standbys(&replica, repairs.clone(), tls, listener);
         }

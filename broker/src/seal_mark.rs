@@ -3,27 +3,18 @@
 
 use std::sync::Arc;
 
-use anyhow::ensure;
-use understudy_journal::{Journal, Mark};
-use understudy_node::{SEAL_SINCE, Shared};
-use understudy_record::Index;
+use understudy_journal::Mark;
+use understudy_node::Shared;
 
 use crate::config::Config;
 
 /// Must be called before the node starts.
-pub(crate) fn apply(config: &Config, journal: &Journal, shared: &Arc<Shared>) -> anyhow::Result<()> {
+pub(crate) fn apply(config: &Config, shared: &Arc<Shared>) {
     let directory = config.data_dir.clone();
     if !config.standby.seal && !Mark::Seal.is_set(&directory) {
-        return Ok(());
+        return;
     }
     let mark = directory.join(Mark::Seal.file_name());
-    ensure!(
-        journal.cluster_version() >= SEAL_SINCE || journal.last().index == Index(0),
-        "this broker was asked to start sealed, but sealing needs cluster version {SEAL_SINCE}, and its store has version {}. \
-         To serve clients and run links instead, delete {} and omit --seal",
-        journal.cluster_version(),
-        mark.display()
-    );
     tracing::warn!("this broker seals the cluster if it is elected");
     let mut is_requested = shared.request_seal();
     tokio::spawn(async move {
@@ -38,5 +29,4 @@ pub(crate) fn apply(config: &Config, journal: &Journal, shared: &Arc<Shared>) ->
             }
         }
     });
-    Ok(())
 }

@@ -6,13 +6,13 @@
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::Status;
-use understudy_proto::{RelayBytes, TunnelSegment};
+use understudy_proto::TunnelSegment;
 
 /// The error when the other broker is lost. The client itself may still be running.
 pub(crate) const RELAY_LOST: ErrorKind = ErrorKind::HostUnreachable;
@@ -22,12 +22,6 @@ pub(crate) const MIN_WINDOW_BYTES: usize = 8 << 10;
 
 /// The most data in one segment, and the largest window of [`AsyncRead`].
 pub(crate) const SEGMENT_BYTES: usize = 64 << 10;
-
-/// The estimate for an HTTP/2 window without credit, with the buffers that it keeps alive.
-const UNCREDITED_BYTES: usize = 128 << 10;
-
-/// No sender gets this far ahead, with or without credit.
-const MAX_UNREAD_BYTES: usize = 1 << 20;
 
 /// One end. Dropping it ends [`Segments`] after the data that has been written.
 pub(crate) struct Tunnel(TunnelHandle);
@@ -41,8 +35,6 @@ pub(crate) struct TunnelHandle(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Releases up to 0.2.0 know no credit, so a segment is taken only after the last has been read.
-    has_credit: bool,
     /// Unread input: one segment as it arrived, and copies of those after it.
     head: Bytes,
     tail: Vec<u8>,
@@ -67,9 +59,8 @@ struct Waiter(Option<Waker>);
 
 impl Tunnel {
     /// The caller must also run [`TunnelHandle::receive`].
-    pub(crate) fn new(has_credit: bool) -> (Self, Segments) {
-        let credit: usize = if has_credit { MIN_WINDOW_BYTES } else { usize::MAX };
-        let state = State { has_credit, credit, awaited: MIN_WINDOW_BYTES, ..State::default() };
+    pub(crate) fn new() -> (Self, Segments) {
+        let state = State { credit: MIN_WINDOW_BYTES, awaited: MIN_WINDOW_BYTES, ..State::default() };
         let handle = TunnelHandle(Arc::new(Mutex::new(state)));
         (Self(handle.clone()), Segments(handle))
     }
@@ -90,9 +81,6 @@ impl Tunnel {
         if limit < state.head.len() {
             return Poll::Ready(Ok(state.head.split_to(limit)));
         }
-        if !state.has_credit {
-            state.receiver.wake();
-        }
         let tail: Bytes = std::mem::take(&mut state.tail).into();
         Poll::Ready(Ok(std::mem::replace(&mut state.head, tail)))
     }
@@ -107,7 +95,7 @@ impl Tunnel {
     pub(crate) fn offer(&self, window: usize) {
         let mut state = self.0.lock();
         let free: usize = window.saturating_sub(state.unread_bytes() + state.awaited);
-        if state.has_credit && free >= window / 2 {
+        if free >= window / 2 {
             state.awaited += free;
             state.new_credit += free;
             state.sender.wake();
@@ -150,7 +138,7 @@ impl TunnelHandle {
     pub(crate) async fn receive(self, mut segments: impl Stream<Item = Result<TunnelSegment, Status>> + Unpin) {
         let end = std::future::poll_fn(|context| {
             loop {
-                let is_call_over: bool = ready!(self.lock().poll_may_receive(context));
+                let is_call_over: bool = self.lock().watch_call(context);
                 match segments.poll_next_unpin(context) {
                     Poll::Ready(Some(segment)) => self.lock().accept(segment.map_err(|_| RELAY_LOST)?)?,
                     Poll::Pending if !is_call_over => return Poll::Pending,
@@ -167,16 +155,12 @@ impl TunnelHandle {
 
     /// The memory that unread input takes. The gRPC decoder keeps a buffer of up to the same size.
     pub(crate) fn held_bytes(&self) -> usize {
-        let state = self.lock();
-        if state.has_credit || state.head.is_empty() { 2 * state.unread_bytes() } else { UNCREDITED_BYTES }
+        2 * self.lock().unread_bytes()
     }
 
     /// Tells the backup whose client it proxies.
     pub(crate) fn announce(&self, virtual_host: &str) {
-        let mut state = self.lock();
-        if state.has_credit {
-            virtual_host.clone_into(&mut state.virtual_host);
-        }
+        virtual_host.clone_into(&mut self.lock().virtual_host);
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -189,25 +173,21 @@ impl State {
         self.head.len() + self.tail.len()
     }
 
-    /// Returns whether the call is over. The task is also woken when that changes.
-    fn poll_may_receive(&mut self, context: &Context<'_>) -> Poll<bool> {
-        let pending: Poll<bool> = self.receiver.wait(context);
-        if self.has_credit || self.head.is_empty() || self.is_call_over {
-            Poll::Ready(self.is_call_over)
-        } else {
-            pending
-        }
+    /// Returns whether the call is over. The task is woken when that changes.
+    fn watch_call(&mut self, context: &Context<'_>) -> bool {
+        _ = self.receiver.wait::<()>(context);
+        self.is_call_over
     }
 
     fn accept(&mut self, TunnelSegment { data, credit, .. }: TunnelSegment) -> Result<(), ErrorKind> {
-        if self.has_credit && data.len() > self.awaited || self.unread_bytes() > MAX_UNREAD_BYTES {
+        if data.len() > self.awaited {
             return Err(ErrorKind::InvalidData);
         }
         if credit > 0 {
             self.credit = self.credit.saturating_add(credit as usize);
             self.writer.wake();
         }
-        self.awaited = self.awaited.saturating_sub(data.len());
+        self.awaited -= data.len();
         if !self.head.is_empty() {
             self.tail.extend_from_slice(&data);
         } else if !data.is_empty() && !self.is_dropped {
@@ -261,7 +241,6 @@ impl Drop for Tunnel {
         let mut state = self.0.lock();
         (state.is_dropped, state.is_shut_down, state.head, state.tail) = (true, true, Bytes::new(), Vec::new());
         state.sender.wake();
-        state.receiver.wake();
     }
 }
 
@@ -303,15 +282,6 @@ impl AsyncWrite for Tunnel {
     }
 }
 
-/// Converts a message of `Replica.Relay`, which releases up to 0.2.0 use.
-pub(crate) fn from_relay(message: RelayBytes) -> TunnelSegment {
-    TunnelSegment { data: message.data, ..TunnelSegment::default() }
-}
-
-pub(crate) fn to_relay(segment: TunnelSegment) -> RelayBytes {
-    RelayBytes { data: segment.data, ..segment.client.unwrap_or_default() }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -322,8 +292,8 @@ mod tests {
 
     use super::*;
 
-    fn pair(has_credit: bool) -> (Tunnel, Tunnel) {
-        let ((one, from_one), (other, from_other)) = (Tunnel::new(has_credit), Tunnel::new(has_credit));
+    fn pair() -> (Tunnel, Tunnel) {
+        let ((one, from_one), (other, from_other)) = (Tunnel::new(), Tunnel::new());
         tokio::spawn(one.handle().receive(from_other.map(Ok)));
         tokio::spawn(other.handle().receive(from_one.map(Ok)));
         (one, other)
@@ -340,7 +310,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_window_follows_the_size_of_the_reads() {
-        let (mut one, mut other) = pair(true);
+        let (mut one, mut other) = pair();
         assert_eq!(fill(&mut one).await, 8 << 10);
         other.read_exact(&mut [0; 4 << 10]).await.unwrap();
         assert_eq!(fill(&mut one).await, 4 << 10);
@@ -351,14 +321,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn everything_arrives_although_the_other_direction_is_full() {
-        for has_credit in [true, false] {
-            let (mut one, mut other) = pair(has_credit);
-            assert!(fill(&mut other).await <= 2 * SEGMENT_BYTES);
-            let (sent, mut received) = ((0..=250).cycle().take(1 << 20).collect::<Vec<u8>>(), Vec::new());
-            let write = async { one.write_all(&sent).await.map(|()| drop(one)) };
-            tokio::try_join!(write, other.read_to_end(&mut received)).unwrap();
-            assert!(sent == received);
-        }
+        let (mut one, mut other) = pair();
+        assert!(fill(&mut other).await <= 2 * SEGMENT_BYTES);
+        let (sent, mut received) = ((0..=250).cycle().take(1 << 20).collect::<Vec<u8>>(), Vec::new());
+        let write = async { one.write_all(&sent).await.map(|()| drop(one)) };
+        tokio::try_join!(write, other.read_to_end(&mut received)).unwrap();
+        assert!(sent == received);
     }
 
     #[tokio::test]
@@ -370,7 +338,7 @@ mod tests {
             (Some(Ok(excess)), ErrorKind::InvalidData),
         ];
         for (last, expected) in ends {
-            let (mut tunnel, _segments) = Tunnel::new(true);
+            let (mut tunnel, _segments) = Tunnel::new();
             tokio::spawn(tunnel.handle().receive(stream::iter(last)));
             assert_eq!(tunnel.write_all(&[0; MIN_WINDOW_BYTES + 1]).await.unwrap_err().kind(), expected);
         }

@@ -73,7 +73,7 @@ pub(crate) fn replay(
         store(&frames)?;
         progress(reader.position());
     };
-    if !VersionRange::OWN.contains(ClusterVersion(trailer.cluster_version)) {
+    if !VersionRange::readable(ClusterVersion::NEWEST).contains(ClusterVersion(trailer.cluster_version)) {
         return Err(Error::Newer(format!("cluster version {}", trailer.cluster_version)));
     }
     let end = Position::new(Epoch(trailer.epoch), Index(trailer.index));

@@ -152,7 +152,6 @@ fn checkpoint(core: &mut Core) -> Cost {
 /// What a primary takes; a replica that compares takes the same.
 fn report_scrub(core: &mut Core) {
     let mut out = Outputs::default();
-    core.set_cluster_version(4);
     core.promote(&mut out);
     let begin = (0..ROUNDS).map(|_| timed(|| core.begin_scrub()).1).min().unwrap_or_default();
     let mut fastest: Vec<Duration> = Vec::new();

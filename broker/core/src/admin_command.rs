@@ -1,19 +1,22 @@
 //! Administrative commands and their refusals.
 
 use bytes::Bytes;
+use understudy_record::branch::{Decision, Xid};
 use understudy_record::{
-    ExchangeKind, ParameterSpec, PasswordHash, Permission, PolicySpec, QueueType, ShortStr, TopicPermission, UserSpec,
-    VhostSpec,
+    ExchangeKind, Index, ParameterSpec, PasswordHash, Permission, PolicySpec, QueueType, ShortStr, TopicPermission,
+    UserSpec, VhostSpec,
 };
 
 use crate::arguments;
 use crate::command::ConnectionId;
 use crate::definitions::BindingDefinition;
+use crate::group_repair::GroupRepair;
 use crate::policy::keys::{check_max_age, keys_without_effect};
+use crate::spread_object::SpreadObject;
 use crate::transfer::Assignment;
 use crate::unenforced::{exchange_arguments_without_effect, queue_arguments_without_effect, without_effect};
 
-/// This released type cannot gain a variant. [`AdminRequest`](crate::AdminRequest) has the later operations.
+/// What administrators and the broker's own tasks ask of a primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminCommand {
     /// An existing virtual host is left unchanged. It counts as a match if its description and tags equal these, or if
@@ -139,6 +142,50 @@ pub enum AdminCommand {
     SpreadVhost {
         vhost: ShortStr,
     },
+    /// Stops or resumes the deliveries of a queue, or of this set's fragment of it.
+    PauseQueue {
+        vhost: ShortStr,
+        queue: ShortStr,
+        pauses: bool,
+    },
+    /// Decides a prepared branch of `user` heuristically or, without a decision, forgets such a decision.
+    ResolveBranch {
+        vhost: ShortStr,
+        user: ShortStr,
+        xid: Xid,
+        decision: Option<Decision>,
+    },
+    /// Closes all of a user's connections with code 320 and this text. None of its sessions can resume, even if it has not
+    /// reached this primary yet.
+    DisconnectUser {
+        user: ShortStr,
+        reason: String,
+    },
+    /// A step of a set's recovery from a loss of data.
+    RepairGroup(GroupRepair),
+    /// Removes an object of a spread virtual host from this set, if it has it.
+    RemoveSpreadObject(SpreadObject),
+    /// Purges up to [`MESSAGES_PER_SLICE`](crate::MESSAGES_PER_SLICE) messages from this set's fragment of a queue.
+    PurgeFragment(SpreadObject),
+    /// Purges one slice of the messages up to this index that wait for no consumer: the delayed messages of an exchange, or
+    /// the retained dead letters of a queue. Changes nothing once none is left.
+    PurgeWaiting {
+        vhost: ShortStr,
+        name: ShortStr,
+        is_exchange: bool,
+        up_to: Index,
+    },
+    /// Ends the delay of those of these messages that wait for a retry.
+    RetryNow {
+        vhost: ShortStr,
+        queue: ShortStr,
+        messages: Vec<Index>,
+    },
+    /// Removes the messages that need these records, at most [`RECORDS_PER_LOOKUP`](crate::RECORDS_PER_LOOKUP), from all
+    /// queues. The caller has found the records unreadable.
+    GiveUp {
+        records: Vec<Index>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -165,9 +212,12 @@ pub enum Refusal {
     Differs(String),
     #[error("{0}")]
     Refused(String),
-    /// The cluster version is too low to store this setting.
-    #[error("{0}")]
-    Unsupported(String),
+}
+
+impl From<GroupRepair> for AdminCommand {
+    fn from(repair: GroupRepair) -> Self {
+        Self::RepairGroup(repair)
+    }
 }
 
 impl AdminCommand {

@@ -77,7 +77,7 @@ pub(crate) const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
 pub(crate) const EXPIRES: &str = "x-expires";
 /// Marks the fragments of an exclusive queue, and identifies its connection or session. The broker adds it.
 pub(crate) const OWNER: &str = "x-understudy-owner";
-/// Stands for the auto-delete flag of a fragment. A primary of release 0.1.1 would act on the flag, and delete only its own
+/// Stands for the auto-delete flag of a fragment. A primary would act on the flag, and delete only its own
 /// fragment.
 pub(crate) const AUTO_DELETE: &str = "x-understudy-auto-delete";
 pub(crate) const MESSAGE_TTL: &str = "x-message-ttl";

@@ -24,9 +24,6 @@ pub const MAX_EXPIRED_PER_STEP: usize = 4096;
 /// many pending dead letters.
 pub const EXPIRIES_PER_TURN: usize = 1024;
 
-/// The cluster version from which messages expire. Older replicas do not know the time.
-pub const EXPIRING_SINCE: u32 = 3;
-
 /// Dead letters written per step: about a millisecond. A letter with `CC` or `BCC` headers counts once per routing key.
 pub const MAX_DEAD_LETTERS_PER_STEP: usize = 1024;
 
@@ -36,9 +33,6 @@ pub const DEAD_LETTERS_PER_TURN: usize = 128;
 /// Bytes of dead letters that are written but not committed: enough to keep the disk busy, and far below the level that
 /// blocks publishers.
 pub const MAX_UNCOMMITTED_DEAD_LETTERS_BYTES: u64 = 8 << 20;
-
-/// The cluster version from which at-least-once dead-lettering retains letters that cannot be routed.
-pub const RETAINED_LETTERS_SINCE: u32 = 4;
 
 /// The pause between attempts to forward a queue's retained dead letters.
 pub const DEAD_LETTER_RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
@@ -75,29 +69,6 @@ pub const MAX_CONSUMERS_PER_CHANNEL: usize = 1 << 16;
 /// Routing keys in the `CC` and `BCC` headers of one message. Routing each takes the core thread about a microsecond
 /// with few bindings.
 pub const MAX_COPIES: usize = 1024;
-
-/// The cluster version from which queues and exchanges can opt out of full replication. Older replicas do not know the
-/// records.
-pub const SELECTIVE_REPLICATION_SINCE: u32 = 2;
-
-/// The cluster version from which single messages can opt out of replication. An older build would count them as replicated
-/// when it reads its own log.
-pub const UNREPLICATED_MESSAGES_SINCE: u32 = 4;
-
-/// The cluster version from which transactions are logged. Older replicas do not know the records.
-pub const TRANSACTIONS_SINCE: u32 = 2;
-
-/// The cluster version from which virtual hosts, users, permissions, limits and policies are logged.
-pub const ADMINISTRATION_SINCE: u32 = 3;
-
-/// The cluster version from which queues and exchanges can deduplicate. Older replicas do not know the records.
-pub const DEDUPLICATION_SINCE: u32 = 3;
-
-/// The cluster version from which `x-consistent-hash` and `x-delayed-message` exchanges can be declared.
-pub const EXTENDED_EXCHANGES_SINCE: u32 = 4;
-
-/// The cluster version from which delivery marks, and the first consumers of auto-delete queues, are logged.
-pub const DELIVERY_MARKS_SINCE: u32 = 4;
 
 /// The most undelivered messages of one queue that a failover flags as redelivered. It is also the most that one queue
 /// delivers per commit round trip: 400,000 messages a second with commits of 10 ms.
@@ -165,12 +136,6 @@ pub const MAX_POLICY_CHANGE_MICROSECONDS: usize = 20_000;
 
 /// About what applying a policy to a queue costs anyway.
 pub const MATCH_MICROSECONDS_PER_NAME: usize = 3;
-
-/// The cluster version from which default queue types and global parameters are stored.
-pub const SETTINGS_SINCE: u32 = 4;
-
-/// The cluster version from which patterns may use look-around and back-references.
-pub const LOOK_AROUND_SINCE: u32 = 4;
 
 /// Global parameters. A scrub reads all of them in one step: 4 MiB at most.
 pub const MAX_GLOBAL_PARAMETERS: usize = 256;
@@ -263,9 +228,6 @@ pub const SCRUB_MESSAGES: usize = 1 << 14;
 /// Queues covered by one scrub record: about the same time, and 11 KiB of log.
 pub const SCRUB_QUEUES: usize = 256;
 
-/// The cluster version from which client sessions are logged.
-pub const SESSIONS_SINCE: u32 = 4;
-
 /// Sessions in the cluster. A snapshot copies them in one step of some tens of milliseconds.
 pub const MAX_SESSIONS: usize = 1 << 16;
 
@@ -312,14 +274,8 @@ pub(crate) const MAX_KEY_MOVES: u8 = 16;
 /// A request that waits longer is logged. This exceeds the default timeouts, so an ordinary failure of a backup logs nothing.
 pub const LONG_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// The cluster version from which streams can be declared.
-pub const STREAMS_SINCE: u32 = 5;
-
 /// The consumer offsets that one stream stores. Every snapshot copies them in one step.
 pub const MAX_STORED_OFFSETS: usize = 10_000;
-
-/// The cluster version from which the branches of distributed transactions are logged.
-pub const BRANCHES_SINCE: u32 = 5;
 
 /// Prepared branches and heuristic decisions per virtual host. For this limit and the next two, all virtual hosts together
 /// may have a quarter more.
@@ -337,15 +293,7 @@ pub const DEFAULT_BRANCH_TIMEOUT: std::time::Duration = std::time::Duration::fro
 /// A move refuses new branches while it waits for those that are prepared, but only until one has reached this age.
 pub const MAX_BRANCH_AGE_IN_MOVE: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// The cluster version from which every replica honours a queue's pause.
-pub const PAUSES_SINCE: u32 = 5;
 pub const MAX_PAUSED_QUEUES: usize = MAX_INTERNAL_PARAMETERS;
-
-/// The cluster version from which deadlines, the keys of queues, key horizons and displaced messages have their own records.
-pub(crate) const EXTENDED_RECORDS_SINCE: u32 = 6;
-
-/// The cluster version from which rejections are logged ahead of their dead letters.
-pub(crate) const REJECTIONS_SINCE: u32 = 4;
 
 /// The keys that one key horizon drops, in about ten milliseconds. The number is part of the log format and must never change.
 pub(crate) const KEYS_PER_HORIZON: usize = 1 << 14;

@@ -50,7 +50,6 @@ pub(crate) struct Context {
     /// The limit for confirms from memory, unless `confirmable` is higher.
     pub(crate) received: Index,
     pub(crate) confirms_from_memory: bool,
-    pub(crate) cluster_version: u32,
     pub(crate) default_replication: Replicate,
     pub(crate) replicates_transient: bool,
     pub(crate) reports_all_counts: bool,
@@ -81,7 +80,6 @@ impl Context {
             confirmable: Index(0),
             received: Index(0),
             confirms_from_memory: false,
-            cluster_version: 1,
             default_replication: Replicate::All,
             replicates_transient: true,
             reports_all_counts: true,

@@ -4,7 +4,7 @@ use understudy_record::ShortStr;
 
 use crate::transfer::Assignment;
 
-/// Carried out by [`AdminRequest::RepairGroup`](crate::AdminRequest::RepairGroup).
+/// Carried out by [`AdminCommand::RepairGroup`](crate::AdminCommand::RepairGroup).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GroupRepair {

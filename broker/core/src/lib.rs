@@ -53,8 +53,8 @@
 //! | `unenforced` | Warnings about arguments and policy keys without effect |
 //! | `transfer`, `group_repair` | The placement of virtual hosts in a group, the steps of a move, and recovery |
 //! | `admin_command` | Administrative commands and their refusals |
-//! | `request` | The successors of the released command types |
-//! | `compat` | Released encodings, and their conversion into requests |
+//! | `session_request` | The operations of resumable sessions |
+//! | `wire_format` | Operations that travel inside other AMQP methods |
 //! | `move_command` | Requests to move messages, their results and cursors |
 //! | `routing` | Exchanges, bindings and deduplication keys |
 //! | `queue` | Queues and their messages |
@@ -77,7 +77,7 @@
 //!
 //! A new primary also flags the messages that its predecessor may have delivered, according to the logged delivery
 //! marks: those that were unacknowledged and, after a failover, up to [`MAX_LOOK_AHEAD`] more per queue. This does not
-//! count as a requeue. Below cluster version [`DELIVERY_MARKS_SINCE`] it flags every message.
+//! count as a requeue.
 //!
 //! # Sessions
 //!
@@ -98,7 +98,6 @@ mod bounds;
 mod branch_description;
 mod collections;
 mod command;
-mod compat;
 mod context;
 mod core;
 mod definitions;
@@ -112,12 +111,14 @@ mod policy;
 mod primary;
 mod principal;
 mod queue;
-mod request;
 mod routing;
+mod session_request;
 mod spread;
+mod spread_object;
 mod state;
 mod transfer;
 mod unenforced;
+mod wire_format;
 mod work;
 
 pub use admin_command::{AdminCommand, Limit, LimitOf, Refusal};
@@ -159,8 +160,8 @@ pub use primary::consumers::dispatch::progress::ConsumerProgress;
 pub use primary::flows::announcement::Membership;
 pub use principal::Principal;
 pub use queue::image::SnapshotScope;
-pub use request::admin::AdminRequest;
-pub use spread::{FragmentCounts, FragmentUse, QueueLifetime, SpreadObject, SpreadStep};
+pub use spread::{FragmentCounts, FragmentUse, QueueLifetime, SpreadStep};
+pub use spread_object::SpreadObject;
 pub use state::accounts::GUEST;
 pub use state::backlog::{BacklogChunk, BacklogItem, BacklogMessage, HeldChunk, RunLimits};
 pub use state::divergence::Difference;

@@ -1,14 +1,12 @@
 //! The values that the core and its group exchange about a spread virtual host (rules 14 and 15).
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use understudy_record::{QueueSpec, ShortStr};
+use understudy_record::QueueSpec;
 
 use crate::admin_command::AdminCommand;
 use crate::arguments::{self, AUTO_DELETE, EXPIRES, OWNER};
 use crate::command::Command;
-use crate::definitions::BindingDefinition;
+use crate::spread_object::SpreadObject;
 
 /// What the group must do before a client's command goes to the core.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,7 +14,7 @@ use crate::definitions::BindingDefinition;
 pub enum SpreadStep {
     /// Add an object to every set.
     Add(AdminCommand),
-    /// The same for an object that is deleted automatically or has a generated name. Release 0.1.1 cannot have those.
+    /// The same for an object that is deleted automatically or has a generated name.
     AddTemporary(AdminCommand),
     /// Keep the first set from deleting a temporary object because of what this set has reported so far. With `is_review`, the
     /// object is deleted first if it has ended, so that a declaration creates a new one.
@@ -28,15 +26,6 @@ pub enum SpreadStep {
     Remove { object: SpreadObject, if_unused: bool },
     /// Purge the other sets' fragments of a queue.
     Purge(SpreadObject),
-}
-
-/// A queue, an exchange or a binding of a spread virtual host.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum SpreadObject {
-    Queue { vhost: ShortStr, name: ShortStr },
-    Exchange { vhost: ShortStr, name: ShortStr },
-    Binding(BindingDefinition),
 }
 
 /// How a temporary queue ends.
@@ -133,45 +122,6 @@ impl SpreadObject {
             AdminCommand::DeclareQueue { vhost, name, .. } => Self::Queue { vhost, name },
             AdminCommand::DeclareExchange { vhost, name, .. } => Self::Exchange { vhost, name },
             AdminCommand::Bind(binding) => Self::Binding(binding),
-            _ => return None,
-        })
-    }
-
-    pub fn vhost(&self) -> &ShortStr {
-        match self {
-            Self::Queue { vhost, .. } | Self::Exchange { vhost, .. } => vhost,
-            Self::Binding(binding) => &binding.vhost,
-        }
-    }
-
-    /// Identifies the object in ASCII. Sets store and exchange this text, so its format must not change.
-    pub fn key(&self) -> String {
-        let (kind, parts): (_, Vec<&[u8]>) = match self {
-            Self::Queue { name, .. } => ("queue", vec![name.as_bytes()]),
-            Self::Exchange { name, .. } => ("exchange", vec![name.as_bytes()]),
-            Self::Binding(it) => (
-                if it.to_queue { "queue-binding" } else { "exchange-binding" },
-                vec![it.source.as_bytes(), it.destination.as_bytes(), it.routing_key.as_bytes(), &it.arguments[..]],
-            ),
-        };
-        let parts = [self.vhost().as_bytes()].into_iter().chain(parts);
-        parts.fold(kind.to_owned(), |key, part| key + "." + &URL_SAFE_NO_PAD.encode(part))
-    }
-
-    /// The inverse of [`Self::key`].
-    pub fn from_key(key: &str) -> Option<Self> {
-        let (kind, parts) = key.split_once('.')?;
-        let mut parts = parts.split('.').map(|part| URL_SAFE_NO_PAD.decode(part).ok().map(Bytes::from));
-        let mut name = || ShortStr::new(parts.next()??);
-        let vhost = name()?;
-        Some(match kind {
-            "queue" => Self::Queue { vhost, name: name()? },
-            "exchange" => Self::Exchange { vhost, name: name()? },
-            "queue-binding" | "exchange-binding" => {
-                let (source, destination, routing_key) = (name()?, name()?, name()?);
-                let (to_queue, arguments) = (kind == "queue-binding", parts.next()??);
-                Self::Binding(BindingDefinition { vhost, source, destination, to_queue, routing_key, arguments })
-            }
             _ => return None,
         })
     }

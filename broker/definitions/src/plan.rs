@@ -17,9 +17,6 @@ const MAX_LINES: usize = 10_000;
 /// Enough for a binding with the longest names.
 const MAX_LINE_BYTES: usize = 2048;
 
-/// The refusal of a released broker that predates both the change and [`Kind::Unsupported`]. Its text cannot change any more.
-const UNKNOWN_CHANGE: &str = "a change that this version does not know";
-
 /// What a file asks for.
 #[derive(Debug, Default)]
 pub struct Plan {
@@ -222,7 +219,7 @@ impl Plan {
     pub fn report_of(self, outcomes: Vec<AdminOutcome>, sent: usize) -> Report {
         let mut report = Report { refused: self.refused, not_taken: self.not_taken, ..Report::default() };
         let mut outcomes = outcomes.into_iter();
-        for (at, (what, change)) in self.changes.into_iter().enumerate() {
+        for (at, (what, _)) in self.changes.into_iter().enumerate() {
             let Some(outcome) = outcomes.next() else {
                 let without = if at < sent { &mut report.unanswered } else { &mut report.not_sent };
                 without.push(what);
@@ -236,16 +233,6 @@ impl Plan {
                 Kind::Unchanged => report.unchanged += 1,
                 Kind::Incomplete => report.unanswered.push(format!("{what}: {}", outcome.why)),
                 Kind::Differs => report.differs.push(format!("{what}: {}", outcome.why)),
-                // Brokers below cluster version 4 cannot store these. A file that they used to import must still succeed.
-                Kind::Unsupported => report.not_taken.push(format!("{what}: {}", outcome.why)),
-                Kind::Refused
-                    if matches!(
-                        change,
-                        Change::SetDefaultQueueType(_) | Change::SetGlobalParameter(_) | Change::SetParameter(_)
-                    ) && outcome.why == UNKNOWN_CHANGE =>
-                {
-                    report.not_taken.push(format!("{what}: {}", outcome.why));
-                }
                 Kind::Refused | Kind::Unspecified => report.refused.push(format!("{what}: {}", outcome.why)),
             }
         }
@@ -412,7 +399,7 @@ mod tests {
             outcome(Kind::Changed, ""),
             outcome(Kind::Differs, "it is another"),
             outcome(Kind::Refused, "too many"),
-            outcome(Kind::Unsupported, "needs cluster version 4"),
+            outcome(Kind::Unchanged, "it has no effect"),
             outcome(Kind::Refused, "too long"),
         ];
         let report = plan(file.to_string().as_bytes(), "/", false).unwrap().report(outcomes);
@@ -420,19 +407,18 @@ mod tests {
         assert_eq!(
             report.to_string(),
             "differs: vhost 'b': it is another\nrefused: vhost 'c': too many\nrefused: global parameter 'q': too long\n\
-             not taken: global parameter 'p': needs cluster version 4\n1 changed, 0 unchanged, 1 differ, 2 refused, 1 not taken\n"
+             not taken: global parameter 'p': it has no effect\n1 changed, 1 unchanged, 1 differ, 2 refused, 1 not taken\n"
         );
     }
 
     #[test]
     fn an_import_that_lost_an_entry_is_not_clean() {
         let report = |file: Value, outcomes: &[Kind]| {
-            let outcomes =
-                outcomes.iter().map(|kind| AdminOutcome { kind: (*kind).into(), why: UNKNOWN_CHANGE.into() });
+            let outcomes = outcomes.iter().map(|kind| AdminOutcome { kind: (*kind).into(), why: String::new() });
             plan(file.to_string().as_bytes(), "/", false).unwrap().report(outcomes.collect())
         };
         let harmless = json!({"vhosts": [{"name": "a"}], "global_parameters": [{"name": "p"}], "shovels": []});
-        assert!(report(harmless, &[Kind::Changed, Kind::Refused]).is_clean());
+        assert!(report(harmless, &[Kind::Changed, Kind::Unchanged]).is_clean());
         let hash = "rabbit_password_hashing_md5";
         for lost in [
             json!({"users": [{"name": "a", "password_hash": "x", "hashing_algorithm": hash}]}),

@@ -78,7 +78,6 @@ impl Preview {
                 Kind::Changed => current.effect_of(change),
                 Kind::Unchanged => (Outcome::Unchanged, String::new()),
                 Kind::Differs => (Outcome::Differs, result.why),
-                Kind::Unsupported => (Outcome::Ignored, result.why),
                 Kind::Refused | Kind::Incomplete | Kind::Unspecified => (Outcome::Refused, result.why),
             };
             preview.add(outcome, &subject, detail);

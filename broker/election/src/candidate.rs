@@ -27,7 +27,7 @@ pub(crate) struct Candidates<'a> {
 impl<'a> Candidates<'a> {
     pub(crate) fn of(lease: &'a Lease, view: &'a View) -> Self {
         let mut candidates = Self { electable: Vec::new(), away: Vec::new(), lost: Vec::new(), outdated: Vec::new() };
-        let committed = lease.continuity().committed;
+        let (committed, version) = (lease.continuity().committed, view.version_after(lease.cluster_version()));
         for member in lease.in_sync() {
             let lost = |why| LostMember { member: member.clone(), why };
             match view.current_report(&member.name) {
@@ -43,7 +43,7 @@ impl<'a> Candidates<'a> {
                 }
                 Some(report) if Some(&report.identity) == lease.holder() => candidates.away.push(member),
                 Some(_) if view.spec.fenced.contains(&member.name) => candidates.away.push(member),
-                Some(report) => match report.knows.check(lease.cluster_version()) {
+                Some(report) => match report.knows.check(version) {
                     Ok(()) => candidates.electable.push(report),
                     Err(why) => candidates.outdated.push(lost(LostWhy::Outdated { why })),
                 },

@@ -37,6 +37,16 @@ enum Verdict {
 
 /// Returns the elector's next step. `now` and all times in `view` are on the elector's own monotonic clock.
 pub fn decide(now: Duration, view: &View) -> Decision {
+    match choose_step(now, view) {
+        Decision::Elect { expected, lease, candidate, reason } => {
+            let version = view.version_after(lease.cluster_version());
+            Decision::Elect { expected, lease: lease.at_least(version), candidate, reason }
+        }
+        decision => decision,
+    }
+}
+
+fn choose_step(now: Duration, view: &View) -> Decision {
     if let Some(decision) = ignore_impossible_force(now, view) {
         return decision;
     }

@@ -15,7 +15,7 @@ use crate::view::{Contact, Report, StoreState, View};
 
 /// Elects the reachable replica with the longest intact log. Called only when no member of the set is electable.
 pub(crate) fn force_highest(now: Duration, view: &View, observed: &Observed, candidates: Candidates<'_>) -> Decision {
-    let version = observed.lease.cluster_version();
+    let version = view.version_after(observed.lease.cluster_version());
     let eligible = |report: &&Report| report.state == StoreState::Clean && report.knows.contains(version);
     let clean: Vec<&Report> = view.current_reports().filter(eligible).collect();
     let highest = clean.iter().map(|report| view.confirmable_end(report)).max();
@@ -38,7 +38,7 @@ pub(crate) fn obstacle(now: Duration, view: &View, name: &ReplicaName) -> Option
         }
     };
     let Some(report) = view.current_report(name) else { return Some(WaitReason::ForcedUnheard { name: name.clone() }) };
-    let why = LostWhy::Outdated { why: report.knows.check(version).err()? };
+    let why = LostWhy::Outdated { why: report.knows.check(view.version_after(version)).err()? };
     let member: Member = report.identity.member(view.spec.processes_in_set);
     let cause = FailoverReason::Forced { may_be_lost: may_be_lost(now, view, report, Vec::new()) };
     Some(WaitReason::MembersAway { cause, away: vec![member.clone()], lost: vec![LostMember { member, why }] })
@@ -62,8 +62,8 @@ fn force(now: Duration, view: &View, observed: &Observed, candidate: &Report, ca
     let unheard = candidates.away.iter().map(|&member| LostMember { member: member.clone(), why: LostWhy::Unheard });
     let lost = unheard.chain(candidates.lost).chain(candidates.outdated).collect();
     let may_be_lost = may_be_lost(now, view, candidate, lost);
-    let lease =
-        observed.lease.force(&candidate.identity, matching_set(view, candidate, observed.lease.cluster_version()));
+    let version: ClusterVersion = view.version_after(observed.lease.cluster_version());
+    let lease = observed.lease.force(&candidate.identity, matching_set(view, candidate, version));
     election(&observed.version, lease, &candidate.identity, FailoverReason::Forced { may_be_lost })
 }
 

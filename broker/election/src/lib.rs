@@ -49,6 +49,7 @@ mod cause;
 mod decide;
 mod force;
 mod lease;
+mod migration;
 mod reason;
 mod recovery;
 mod stored;

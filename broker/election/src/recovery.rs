@@ -24,7 +24,7 @@ use crate::{Lease, NotElectable, Observed, Register, Version};
 /// the Lease, so this covers 100 gaps of [`RECREATION_EPOCH_GAP`](crate::RECREATION_EPOCH_GAP).
 pub const RECOVERY_EPOCH_GAP: u64 = 10_000;
 
-/// From this version on, every Lease write of a primary records the log's ID.
+/// A stored Lease of an earlier version may lack the log's ID although a primary has written it.
 const LOG_ID_SINCE: ClusterVersion = ClusterVersion(4);
 
 /// `last` is the Lease as this elector saw it before the deletion. `blank` is the blank Lease's version, if one exists.
@@ -139,7 +139,7 @@ fn recover(
 ) -> Decision {
     // No store records a higher cluster version, so no log contains a record that needs one.
     let versions = reports.iter().map(|report| report.cluster_version).chain(last.map(Lease::cluster_version));
-    let version = versions.max().unwrap_or_default();
+    let version = view.version_after(versions.max().unwrap_or_default());
     let candidate = match &view.spec.forced {
         Force::No | Force::Highest => longest_eligible(view, reports, version),
         Force::Named(name) => view.current_report(name),

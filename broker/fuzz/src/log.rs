@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use understudy_core::Core;
 use understudy_journal::sim::SimStorage;
 use understudy_journal::{Journal, Options, Storage};
+use understudy_record::version::ClusterVersion;
 use understudy_record::{
     BasePiece, Body, Epoch, Frame, Index, Message, Packet, Position, QueueId, Record, Rope, ShortStr, StoreId,
 };
@@ -14,7 +15,12 @@ use understudy_record::{
 use crate::input::Input;
 
 const STORE: StoreId = StoreId(0x5707e);
-const OPTIONS: Options = Options { segment_bytes: 1500, retain_bytes: 0, retain_for_followers_bytes: 0 };
+const OPTIONS: Options = Options {
+    segment_bytes: 1500,
+    retain_bytes: 0,
+    retain_for_followers_bytes: 0,
+    newest_version: ClusterVersion::NEWEST,
+};
 
 /// Records and base pieces one after another, to a replica; and a stream of frames, whose checksums may be made right.
 pub fn record(octets: &[u8]) {

@@ -71,7 +71,6 @@ pub(crate) fn records_of(script: &[u8]) -> Vec<(Index, Record)> {
 impl Broker {
     fn new() -> Self {
         let mut core = Core::new(1);
-        core.set_cluster_version(ClusterVersion::NEWEST.0);
         core.promote(&mut Outputs::default());
         core.set_time(time(Duration::ZERO));
         let mut broker = Self {

@@ -75,7 +75,7 @@ pub fn apply(catalog: &Catalog, state: &GroupState, own: &Configuration, vhosts:
         }
     }
     changes.commands.extend(wanted.topology_within_limits());
-    changes.commands.extend(state.removals().map(|object| object.removal()));
+    changes.commands.extend(state.removals().map(AdminCommand::RemoveSpreadObject));
     changes.commands.extend(admissions);
     changes
 }

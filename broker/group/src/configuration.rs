@@ -292,7 +292,6 @@ mod tests {
         let default = AdminCommand::SetDefaultQueueType { vhost: vhost.clone(), queue_type: QueueType::Quorum };
         let catalog = Configuration::new([default.clone(), declare(name.clone())], true);
         let (mut core, later) = (Core::new(1), ShortStr::from_static("later"));
-        core.set_cluster_version(4);
         core.promote(&mut Outputs::default());
         for command in [vec![default], catalog.topology_within_limits(), vec![declare(later.clone())]].concat() {
             core.administer(command, &mut Outputs::default()).unwrap();

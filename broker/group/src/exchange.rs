@@ -1,5 +1,5 @@
 //! One exchange between the first set and a set. [`Directions`] and [`Standing`] travel as JSON, so fields may be added but not
-//! changed. A set that runs 0.1.1 neither sends nor reads them.
+//! changed.
 
 use std::sync::Arc;
 
@@ -37,6 +37,7 @@ pub struct Directions {
 #[non_exhaustive]
 pub struct Reply {
     pub report: Report,
+    /// `None` from the first set.
     pub standing: Option<Standing>,
     /// That of a set with something that the catalog lacks, or the copy that was asked for.
     pub configuration: Option<Configuration>,
@@ -57,10 +58,7 @@ pub struct Standing {
     /// Of the latest that it has applied in full.
     pub(crate) completed: Option<Stamp>,
     pub(crate) state: Option<GroupState>,
-    /// `None` from a set that knows neither temporary queues nor removals.
-    pub(crate) uses: Option<Uses>,
-    /// See [`crate::Local::has_older_backup`].
-    pub(crate) has_older_backup: bool,
+    pub(crate) uses: Uses,
 }
 
 impl Directions {

@@ -27,14 +27,11 @@ pub struct Tenure {
 pub struct Local {
     pub tenure: Tenure,
     pub index: u64,
-    pub cluster_version: u32,
     /// `None` until the set has joined a group.
     pub state: Option<GroupState>,
     pub vhosts: Vec<Held>,
     /// The virtual host that it is sending.
     pub moving: Option<(String, MoveProgress)>,
-    /// A backup runs 0.1.1, and could become the primary. [`Self::read`] cannot know that, so its caller sets it.
-    pub has_older_backup: bool,
     pub(crate) uses: Uses,
 }
 
@@ -99,10 +96,8 @@ impl Local {
         Ok(Self {
             state: tenure.parse_state(core.group())?,
             index: core.last_index().0,
-            cluster_version: core.cluster_version(),
             vhosts: core.holdings().into_iter().map(Held::from).collect(),
             moving: core.move_status().map(Report::progress),
-            has_older_backup: false,
             uses: Uses::read(core),
             tenure,
         })

@@ -1,6 +1,6 @@
 //! A set's side of coordination: it applies the first set's catalogs, and reports its state.
 
-use understudy_core::{AdminCommand, SpreadObject};
+use understudy_core::AdminCommand;
 
 use crate::apply::corrections;
 use crate::{
@@ -10,8 +10,6 @@ use crate::{
 
 /// The most problems in one report. The others appear once these are resolved.
 const MAX_PROBLEMS: usize = 8;
-
-const GROUPS_SINCE: u32 = 4;
 
 const OTHER_ORIGIN: &str = "it belongs to an earlier group with the same id, so it ignores this catalog; start it without the \
                             group flags, run `understudy group leave`, and let it join again";
@@ -32,8 +30,7 @@ pub struct Applied {
 
 /// The steps with which a set receives one catalog. The set must receive one at a time.
 pub struct Receipt {
-    /// `None` if the first set runs 0.1.1.
-    directions: Option<Directions>,
+    directions: Directions,
     stage: Stage,
     /// `None` if the catalog is ignored.
     outcome: Option<Applied>,
@@ -56,7 +53,7 @@ pub struct Step {
 }
 
 impl Receipt {
-    pub fn new(directions: Option<Directions>) -> Self {
+    pub fn new(directions: Directions) -> Self {
         Self { directions, stage: Stage::Received, outcome: None }
     }
 
@@ -77,7 +74,7 @@ impl Receipt {
         own: &Configuration,
         refusals: Vec<String>,
     ) -> Result<Step, String> {
-        if self.directions.as_ref().is_some_and(|it| it.history.as_ref() != Some(local.tenure.history())) {
+        if self.directions.history.as_ref() != Some(local.tenure.history()) {
             return Ok(self.end(None, Vec::new()));
         }
         let (set, nothing) = (local.tenure.set(), Applied { epoch: local.tenure.epoch(), ..Applied::default() });
@@ -88,8 +85,7 @@ impl Receipt {
                 // A set that the catalog lists as joined has lost its data. As a stale member it refuses clients, and keeps what
                 // they have created meanwhile as unused copies.
                 let has_joined = catalog.state.state_of(set).is_some_and(|it| it != SetState::Joining);
-                let is_lost = has_joined && self.directions.is_some() && local.cluster_version >= GROUPS_SINCE;
-                if is_lost && !obstacle.as_ref().is_some_and(Applied::needs_import) {
+                if has_joined && !obstacle.as_ref().is_some_and(Applied::needs_import) {
                     return Ok(self.end(Some(nothing), vec![state.stale().store()]));
                 }
                 if let Some(obstacle) = obstacle {
@@ -104,7 +100,7 @@ impl Receipt {
                     );
                 }
                 let is_older = known.stamp() > catalog.stamp && !GroupVariant::ApplyOlderCatalog.is_enabled();
-                if if local.is_stale() { !self.is_reviewed() } else { is_older } {
+                if if local.is_stale() { !self.directions.is_reviewed } else { is_older } {
                     return Ok(self.end(None, Vec::new()));
                 }
             }
@@ -127,7 +123,7 @@ impl Receipt {
         // A queue that only this set has would get the messages of this set's clients, and no others (rule 14).
         if self.stage == Stage::Received
             && may_have_more(catalog, local)
-            && self.directions.as_ref().is_some_and(|directions| !directions.has_topology)
+            && !self.directions.has_topology
             && !catalog.configuration.missing_topology(own, |vhost| catalog.hints.is_spread(vhost)).is_empty()
         {
             return Ok(self.end(Some(Applied { needs_import: true, ..nothing }), Vec::new()));
@@ -146,7 +142,7 @@ impl Receipt {
         if drains(local) && !may_have_more(catalog, local) {
             let is_empty = |vhost: &str| local.vhost(vhost).is_some_and(|held| held.messages == 0);
             let surplus = catalog.configuration.surplus(own, |vhost| catalog.hints.is_spread(vhost) && is_empty(vhost));
-            changes.commands.splice(..0, surplus.iter().map(SpreadObject::removal));
+            changes.commands.splice(..0, surplus.iter().cloned().map(AdminCommand::RemoveSpreadObject));
         }
         changes.commands.push(state.completed(&local.tenure).store());
         let (stamp, hints) = (Some(catalog.stamp), catalog.hints.clone());
@@ -167,11 +163,6 @@ impl Receipt {
     fn end(&mut self, outcome: Option<Applied>, commands: Vec<AdminCommand>) -> Step {
         self.outcome = outcome;
         Step { commands, is_last: true }
-    }
-
-    /// A first set that runs 0.1.1 makes no reviews, so any of its catalogs counts.
-    fn is_reviewed(&self) -> bool {
-        self.directions.as_ref().is_none_or(|directions| directions.is_reviewed)
     }
 }
 
@@ -194,7 +185,7 @@ impl Applied {
     /// `local` must be committed, and must have been read after this result.
     pub fn report(&self, local: Local, primary: String, directions: &Directions) -> (Report, Standing) {
         let (is_stale, nothing) = (local.is_stale(), Self::default());
-        let Local { tenure, state, mut vhosts, moving, uses, has_older_backup, .. } = local;
+        let Local { tenure, state, mut vhosts, moving, uses, .. } = local;
         let applied = if self.epoch == tenure.epoch() { self } else { &nothing };
         if !directions.wants_copy {
             vhosts.retain(|held| held.is_reported(&applied.hints));
@@ -216,8 +207,7 @@ impl Applied {
             stamp: state.as_ref().map(GroupState::stamp).unwrap_or_default(),
             completed: state.as_ref().and_then(GroupState::completed_stamp),
             state: state.filter(|_| directions.wants_state),
-            uses: Some(uses),
-            has_older_backup,
+            uses,
         };
         (report, standing)
     }
@@ -248,10 +238,6 @@ fn check_member(state: &GroupState, catalog: &Catalog) -> Result<(), String> {
 
 fn join_obstacle(catalog: &Catalog, local: &Local, own: &Configuration) -> Option<Applied> {
     let nothing = Applied { epoch: local.tenure.epoch(), ..Applied::default() };
-    if local.cluster_version < GROUPS_SINCE {
-        let problem = format!("a group needs cluster version {GROUPS_SINCE}; upgrade all replicas of this set");
-        return Some(Applied { problems: vec![problem], ..nothing });
-    }
     match Join::check(catalog, local.tenure.set(), own, &local.vhosts, local.tenure.log()) {
         Join::Ready => None,
         Join::Import(_) => Some(Applied { needs_import: true, ..nothing }),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Frame, FrameKind, Index, Position, Record};
 
 use crate::ReadError;
@@ -80,7 +80,7 @@ impl Bypasses {
                 let mut frame: Frame =
                     Unverified::read(cursor.file(), offset).and_then(|it| it.outline()).ok_or(error)?;
                 let end: u64 = offset + frame.len() as u64;
-                if ExtraVariant::SkipDamagedMessage.is_enabled() && frame.kind == FrameKind::Record {
+                if is_broken(Variant::SkipDamagedMessage) && frame.kind == FrameKind::Record {
                     frame = Frame::record(frame.position, frame.committed, &Record::Withheld, &mut Default::default());
                 }
                 (Replayed::Frame(frame), end)

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use understudy_record::Frame;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 
 use crate::peers::frames_in;
 
@@ -21,7 +21,7 @@ pub(crate) fn combine(copies: &[Bytes], is_wanted: impl Fn(&Frame) -> bool) -> O
     let votes = copies.iter().map(|base| majority(base, copies));
     let pairs = copies.iter().flat_map(|base| copies.iter().flat_map(move |other| mixtures(base, other)));
     let mut frames = votes.chain(pairs).filter_map(|bytes| frames_in(bytes.into())?.pop());
-    frames.find(is_wanted).filter(|_| !ExtraVariant::RepairOnlyFromIntactCopy.is_enabled())
+    frames.find(is_wanted).filter(|_| !is_broken(Variant::RepairOnlyFromIntactCopy))
 }
 
 /// The byte of `other` that corresponds to `base[at]`.

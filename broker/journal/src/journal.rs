@@ -45,13 +45,20 @@ pub struct Options {
     /// The limit that replaces `retain_bytes` for records that a backup still lacks. A large volume raises it: see
     /// [`Checkpointer::set_volume_bytes`].
     pub retain_for_followers_bytes: u64,
+    /// A store of a later cluster version is refused.
+    pub newest_version: ClusterVersion,
 }
 
 impl Default for Options {
     /// A segment of 64 MiB holds a few seconds of heavy traffic, so space is freed in small steps. One extra segment is
     /// retained, or 1 GiB for a backup that lags.
     fn default() -> Self {
-        Self { segment_bytes: 64 << 20, retain_bytes: 64 << 20, retain_for_followers_bytes: 1 << 30 }
+        Self {
+            segment_bytes: 64 << 20,
+            retain_bytes: 64 << 20,
+            retain_for_followers_bytes: 1 << 30,
+            newest_version: ClusterVersion::NEWEST,
+        }
     }
 }
 
@@ -113,7 +120,7 @@ impl Journal {
         visit: Visit<'_>,
     ) -> Result<(Self, Recovery), OpenError> {
         let options = Options { segment_bytes: options.segment_bytes.max(MIN_SEGMENT_BYTES), ..options };
-        let opened = recovery::open(&*storage, fresh, progress, &bypasses, visit)?;
+        let opened = recovery::open(&*storage, fresh, options.newest_version, progress, &bypasses, visit)?;
         let state = opened.state;
         let recovery = Recovery {
             store: opened.meta.id,

@@ -89,6 +89,7 @@ pub(crate) struct Opened {
 pub(crate) fn open(
     storage: &dyn Storage,
     fresh: StoreId,
+    newest: ClusterVersion,
     progress: &Progress,
     bypasses: &Bypasses,
     visit: Visit<'_>,
@@ -98,7 +99,7 @@ pub(crate) fn open(
         return begin(storage, fresh, &names);
     }
     let meta = StoreMeta::read(storage)?;
-    check_version(storage, &meta)?;
+    check_version(storage, &meta, newest)?;
     let checkpoint = Checkpoint::find(storage, &meta, &names).map_err(|error| error.into_open_error(storage))?;
     let files = Files::sort(&names, &meta, &checkpoint);
     check(storage, &files)?;
@@ -122,9 +123,9 @@ pub(crate) fn open(
 }
 
 /// Checks that this build supports the store's cluster version, and so every record that the log may hold.
-pub(crate) fn check_version(storage: &dyn Storage, meta: &StoreMeta) -> Result<(), OpenError> {
+pub(crate) fn check_version(storage: &dyn Storage, meta: &StoreMeta, newest: ClusterVersion) -> Result<(), OpenError> {
     let unknown = |why| OpenError::Version { place: storage.place(), name: STORE_NAME.to_owned(), why };
-    VersionRange::OWN.check(meta.version).map_err(unknown)
+    VersionRange::readable(newest).check(meta.version).map_err(unknown)
 }
 
 /// Creates a store. The `store` file is written last, so its presence implies that the first segment exists.

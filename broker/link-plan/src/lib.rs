@@ -76,7 +76,6 @@ mod tests {
     #[test]
     fn a_shovels_count_lasts_until_it_is_changed_or_deleted() {
         let mut core = Core::new(1);
-        core.set_cluster_version(4);
         core.promote(&mut Outputs::default());
         let core = Mutex::new(core);
         let limited = |limit| {
@@ -107,7 +106,6 @@ mod tests {
     #[test]
     fn only_the_cluster_that_recorded_a_queue_runs_or_removes_its_link() {
         let mut core = Core::new(1);
-        core.set_cluster_version(4);
         core.promote(&mut Outputs::default());
         let core = Mutex::new(core);
         // Counts running links, stopped links, leftovers, record changes and warnings.

@@ -8,7 +8,6 @@
 
 mod arrivals;
 mod batch;
-mod compat;
 mod demand;
 mod destination;
 mod id;
@@ -25,6 +24,7 @@ mod source;
 mod spec;
 mod stall;
 mod stored;
+mod stream_probe;
 mod window;
 
 pub use batch::{Batch, RequestFailure};

@@ -12,9 +12,9 @@ use understudy_protocol::{
     queue,
 };
 
-use crate::compat;
 use crate::spec::{Declaration, declares_stream};
 use crate::stall::Stall;
+use crate::stream_probe;
 
 pub(crate) const CONTROL: ChannelId = ChannelId(1);
 pub(crate) const DATA: ChannelId = ChannelId(2);
@@ -255,7 +255,7 @@ impl Peer {
 
     /// Leaves an existing queue as it is, whatever its arguments.
     pub(crate) fn ensure_queue(&mut self, queue: &Declaration) {
-        let arguments: FieldTable = if self.is_understudy() { compat::stream_probe() } else { FieldTable::new() };
+        let arguments: FieldTable = if self.is_understudy() { stream_probe::arguments() } else { FieldTable::new() };
         let passive: Method =
             queue::Declare { queue: queue.name.clone(), passive: true, arguments, ..Default::default() }.into();
         self.push(match queue.method() {
@@ -266,7 +266,7 @@ impl Peer {
 
     /// Whether this answer to [`Self::ensure_queue`] shows a stream. Other brokers do not reveal an existing one.
     pub(crate) fn reveals_stream(&self, answer: &queue::DeclareOk) -> bool {
-        self.has_declared_stream || compat::shows_stream(answer) && self.is_understudy()
+        self.has_declared_stream || stream_probe::shows_stream(answer) && self.is_understudy()
     }
 
     /// Continues after the broker has refused a [`Step::Data`].

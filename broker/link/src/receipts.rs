@@ -5,7 +5,7 @@
 
 use understudy_protocol::pull::{self, PullSession};
 use understudy_protocol::{ChannelId, Claim, Delivery, DeliveryId, DeliveryTag, Method, session};
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, Outcome, QueueId, ShortStr};
 
 use crate::destination::Publisher;
@@ -195,8 +195,8 @@ impl Receipts {
     /// Claimed deliveries that need no acknowledgement are removed when the session starts.
     fn claim_earlier(&self, source: &mut Peer) {
         let is_broken: bool = match self.is_fragment {
-            true => ExtraVariant::IgnoreReceipts.is_enabled(),
-            false => ExtraVariant::ShovelIgnoresReceipts.is_enabled(),
+            true => is_broken(Variant::IgnoreReceipts),
+            false => is_broken(Variant::ShovelIgnoresReceipts),
         };
         let earlier = self.stored.claims().filter(|_| !is_broken);
         let claims = Vec::from_iter((1..).zip(earlier).map(|(tag, it)| Claim { tag: DeliveryTag(tag), delivery: it }));

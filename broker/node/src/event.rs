@@ -12,12 +12,14 @@ use understudy_core::{
 };
 use understudy_election::Stored;
 use understudy_journal::{CheckpointError, Finished, Obsolete};
-use understudy_record::{Alarms, Body, Epoch, Frame, Identity, Index, LogId, Message, Position, QueueId, ReplicaName};
+use understudy_record::{
+    Alarms, Body, Epoch, Frame, Identity, Index, LogId, Message, Position, QueueId, ReplicaName, SealClaim, ShortStr,
+};
 use understudy_replication::{
     Acknowledge, Backlog, Hello, LeaseAnswer, LogReadError, PrimaryMessage, Session, StreamId, SyncId,
 };
 
-use crate::{CheckpointId, ChunkPlans, ChunkToSend, ControlRequest, Recovered, Settings, Writer};
+use crate::{CheckpointId, ChunkPlans, ChunkToSend, Recovered, Settings, Writer};
 
 /// For each command: whether it changed anything, or why it was refused.
 pub type AdminOutcomes = Vec<Result<bool, Refusal>>;
@@ -352,12 +354,6 @@ pub enum ToPrimary {
     Fetch {
         epoch: Epoch,
         sync_id: SyncId,
-        queue: QueueId,
-        from: BacklogCursor,
-    },
-    FetchBatch {
-        epoch: Epoch,
-        sync_id: SyncId,
         queues: Vec<(QueueId, BacklogCursor)>,
     },
 }
@@ -385,18 +381,13 @@ pub enum LeaseEvent {
 }
 
 /// A function that runs on the core thread. It delays all clients, so it must take no more than a few milliseconds.
-pub struct Inspection(pub(crate) Question);
-
-pub(crate) enum Question {
-    Read(Box<dyn FnOnce(&Core) + Send>),
-    Request(ControlRequest),
-}
+pub struct Inspection(pub(crate) Box<dyn FnOnce(&Core) + Send>);
 
 impl Inspection {
     /// Also returns the receiver of the function's result.
     pub fn new<T: Send + 'static>(read: impl FnOnce(&Core) -> T + Send + 'static) -> (Self, oneshot::Receiver<T>) {
         let (reply, answer) = oneshot::channel();
-        (Self(Question::Read(Box::new(|core| _ = reply.send(read(core))))), answer)
+        (Self(Box::new(|core| _ = reply.send(read(core)))), answer)
     }
 }
 
@@ -415,8 +406,13 @@ pub enum ControlEvent {
         goes_away: bool,
         reply: oneshot::Sender<Result<(), String>>,
     },
-    /// The older form of [`ControlRequest::Administer`].
+    /// Runs all commands. The primary answers when a publish would be confirmed.
     Administer(Vec<AdminCommand>, AdminReply<AdminOutcomes>),
+    /// Asks whether this replica is still the only primary. The answer waits for the commit of a record without effect
+    /// (rule 5). Any other replica drops it unanswered.
+    Barrier(AdminReply<AdminOutcomes>),
+    /// See [`Core::set_link_ends`].
+    SetLinkEnds(Vec<(ShortStr, ShortStr, bool)>),
     /// `topology`: with exchanges, queues and bindings.
     ReadDefinitions { topology: bool, reply: AdminReply<Definitions> },
     /// Reads the state of a primary. Any other replica drops it unanswered.
@@ -434,8 +430,8 @@ pub enum ControlEvent {
     /// A step of another set's move to this one.
     ReceiveTransfer(Box<TransferRequest>, AdminReply<()>),
     /// Seals or unseals the cluster. The primary answers once that is confirmable. After sealing, nothing beyond the position in
-    /// the answer is confirmed.
-    Seal(bool, AdminReply<Position>),
+    /// the answer is confirmed. A refusal because of the seal's claim starts with [`SEAL_CLAIMED`](crate::SEAL_CLAIMED).
+    Seal(bool, Option<SealClaim>, AdminReply<Position>),
     /// Makes a standby stop following for good, provided that it has that position of that log and is sealed. It answers with the
     /// end of its log once the decision is on its disk, or with `None` if that condition is not met.
     PromoteStandby(Option<(LogId, Position)>, AdminReply<Option<Position>>),

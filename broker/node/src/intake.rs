@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{FRAME_HEADER_BYTES, Frame, Index, Member};
 use understudy_replication::{BacklogQueue, Base, Hello};
 
@@ -116,7 +116,7 @@ impl Intake {
         let wants_resync: bool = cx.now >= since + STALL_LIMIT
             && !is_checkpointing
             && in_sync.is_some_and(|in_sync| in_sync.iter().all(|member| member.store != cx.me.store))
-            && !ExtraVariant::StallWithoutResync.is_enabled();
+            && !is_broken(Variant::StallWithoutResync);
         self.stall = Some(Stall { last, since, wants_resync });
         self.paused_until = cx.now + PAUSE;
         self.report(None, cx.now >= since + REPORT_INTERVAL, cx);
@@ -221,7 +221,7 @@ impl Intake {
 }
 
 fn may_release(in_sync: &[Member], cx: &Context) -> bool {
-    is_covered(in_sync.iter(), cx) || ExtraVariant::ReleaseNeededLog.is_enabled()
+    is_covered(in_sync.iter(), cx) || is_broken(Variant::ReleaseNeededLog)
 }
 
 /// Whether enough other replicas have every confirmed record (rule 17).

@@ -8,7 +8,6 @@
 //! borrows the `context` that all roles share. `storage` holds the blocking work that other threads do for the node.
 
 mod checkpoint;
-mod compat;
 mod config;
 mod context;
 mod disk;
@@ -23,7 +22,6 @@ mod memory;
 mod node;
 mod primary;
 mod repairs;
-mod request;
 mod restart;
 mod role;
 mod shutdown;
@@ -46,8 +44,7 @@ pub use event::{
 pub use io::{NodeIo, Target};
 pub use memory::{MemoryPlan, MemoryReport, SharedMemory};
 pub use node::Node;
-pub use primary::{SEAL_CLAIMED, SEAL_SINCE, cost as effect_cost};
-pub use request::ControlRequest;
+pub use primary::{SEAL_CLAIMED, cost as effect_cost};
 pub use standby::StandbyStatus;
 pub use status::{CheckpointCounts, ClientRoute, Flow, NodeStatus, RemoteStatus, RoleStatus, Shared, Usage};
 pub use storage::checkpoint_worker::{CheckpointCommand, CheckpointId, CheckpointWorker, Throttles};
@@ -58,9 +55,3 @@ pub use storage::recorded_sets::RecordedSets;
 pub use storage::recovery::{Inconsistency, Rebuild, Recovered};
 pub use storage::transfer_reads::TransferReader;
 pub use terms::TermStart;
-
-// The names that versions 0.1.0 and 0.1.1 exported.
-pub use self::{
-    CheckpointCommand as CheckpointOrder, ClientRoute as Door, JournalCommand as Order, NodeIo as Surroundings,
-    Throttles as Brakes,
-};

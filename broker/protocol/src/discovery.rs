@@ -31,7 +31,7 @@ pub const LINK_CAPABILITY: &str = "understudy.link";
 /// remembers its deduplication key, although it is the only copy.
 pub const PULLED_AGAIN_HEADER: &str = "x-understudy-pulled-again";
 
-/// The server capability that is true once the cluster version supports client sessions.
+/// The server capability of a broker that has client sessions.
 pub const SESSIONS_CAPABILITY: &str = "understudy.sessions";
 
 /// The server capability that lets a session declare a server-named queue as [`numbered_declaration`].
@@ -93,7 +93,7 @@ pub struct Announcement {
     pub primary: Option<String>,
     /// A client that connects to this broker is served, directly or by proxy.
     pub accepts_clients: bool,
-    /// The cluster version supports client sessions.
+    /// The broker has client sessions.
     pub sessions: bool,
     /// This broker's entry in `known_hosts`.
     pub host: Option<String>,

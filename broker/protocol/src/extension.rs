@@ -1,6 +1,6 @@
 //! Session commands that AMQP 1.0, XA and proxies need, and AMQP 0-9-1 lacks. `docs/sessions.md` describes them.
 
-mod compat;
+mod wire_format;
 
 use understudy_record::{Index, QueueId, ShortStr};
 

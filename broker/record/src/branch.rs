@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::fields::{read_message, write_message};
 use crate::wire::{Reader, Writer};
-use crate::{ExtendedRecord, Index, Message, QueueId, RecordError, ShortStr, VhostId};
+use crate::{Index, Message, QueueId, RecordError, ShortStr, VhostId};
 
 /// The longest global ID or qualifier that XA allows.
 const MAX_ID_BYTES: usize = 64;
@@ -34,10 +34,6 @@ pub enum BranchRecord {
         xid: Xid,
         heuristic: Option<Decision>,
     },
-    /// Not a change to branches, and private to this crate: see [`Record::extended`](crate::Record::extended).
-    #[doc(hidden)]
-    #[non_exhaustive]
-    Extended(ExtendedRecord),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -134,7 +130,6 @@ impl BranchRecord {
                 w.list(&spec.settlements, |w, (queue, index, kind)| _ = w.u64(queue.0.0).u64(index.0).u8(*kind as u8));
             }
             Self::Decide { vhost, xid, heuristic } => write_head(w.u8(tag).u8(3), *vhost, xid, *heuristic),
-            Self::Extended(record) => record.write(w),
         }
     }
 

@@ -11,9 +11,8 @@ mod admin;
 mod alarms;
 mod body;
 pub mod branch;
-mod compat;
 mod cursor;
-mod extended;
+mod deferral;
 mod fields;
 mod frame;
 mod ids;
@@ -26,6 +25,7 @@ mod record;
 mod rejections;
 mod retained;
 mod scrub;
+mod seal;
 mod session;
 mod snapshot;
 pub mod stream;
@@ -41,7 +41,7 @@ pub use admin::{
 pub use alarms::{Alarms, Shortage};
 pub use body::{Body, Rope};
 pub use cursor::BacklogCursor;
-pub use extended::{Deferral, ExtendedRecord, SealClaim};
+pub use deferral::Deferral;
 pub use frame::{FRAME_HEADER_BYTES, Frame, FrameError, FrameKind, MAX_BODY_BYTES, MAX_META_BYTES, peek_header};
 pub use ids::{
     Epoch, Identity, Index, LogId, Member, ParseIdError, Position, ProcessId, QueueId, ReplicaName, ShortStr, StoreId,
@@ -56,6 +56,7 @@ pub use record::{Message, PartRef, Record, RecordError, Settled};
 pub use rejections::Rejection;
 pub use retained::DeathReason;
 pub use scrub::StateDigest;
+pub use seal::SealClaim;
 pub use session::{Outcome, OutcomeKind, SessionChange, SessionId, SessionImage, SessionKey, Stamp};
 pub use snapshot::{BasePiece, HeldKey, HeldMessage, KeyedBy};
 pub use topology::{Binding, Destination, ExchangeKind, ExchangeSpec, QueueSpec, Replicate};

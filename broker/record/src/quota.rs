@@ -2,9 +2,6 @@
 
 use crate::ParameterSpec;
 
-/// The first cluster version in which every possible primary enforces quotas.
-const SINCE: u32 = 6;
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Quota {
@@ -43,18 +40,6 @@ impl Quota {
             return Err(format!("{name} must be a whole number of bytes below 2^63, such as 536870912"));
         }
         Ok((quota, bytes))
-    }
-
-    /// # Errors
-    /// If quotas cannot be set at this cluster version.
-    pub fn check_version(version: u32) -> Result<(), String> {
-        if version >= SINCE {
-            return Ok(());
-        }
-        Err(format!(
-            "a quota needs cluster version {SINCE}, and this cluster is at version {version}; upgrade all replicas, \
-             then set it again"
-        ))
     }
 }
 

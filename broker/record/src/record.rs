@@ -21,11 +21,11 @@ use crate::session::SessionChange;
 use crate::stream::StreamRecord;
 use crate::topology::{Binding, ExchangeSpec, QueueSpec, Replicate};
 use crate::wire::{Reader, Writer};
-use crate::{Body, ExtendedRecord, Identity, Index, Member, QueueId, ShortStr, VhostId};
+use crate::{Body, Deferral, Identity, Index, Member, MessageKey, QueueId, ShortStr, StoreId, VhostId};
 
 /// One change to the broker's state. The primary resolves random choices, clocks and policies before it writes the
 /// record, so applying it is deterministic. A variant whose name ends in `Here` exists only in the log of the primary
-/// that wrote it: see [`Self::for_followers`]. New kinds belong in [`ExtendedRecord`].
+/// that wrote it: see [`Self::for_followers`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
     /// A primary's first record in its epoch (rules 4 and 7).
@@ -105,6 +105,25 @@ pub enum Record {
     Stream(StreamRecord),
     /// Changes the table of prepared branches.
     Branch(Box<BranchRecord>),
+    /// When the message in the next record and its cached deduplication key expire, whatever TTL applies, in milliseconds
+    /// since 1970. 0 means never.
+    Deadlines { message_ms: u64, key_ms: u64 },
+    /// Adds a key without a message to a queue's deduplication cache, at this record's index. Backups receive it only if
+    /// the queue's messages are replicated.
+    QueueKey { queue: QueueId, key: MessageKey, expires_ms: u64, is_replicated: bool },
+    /// Drops a bounded number of the queues' deduplication keys that have expired by this time.
+    KeyHorizon { wall_ms: u64 },
+    /// A length limit has displaced these messages, and their dead letters are still to be written. Also a snapshot piece.
+    Displaced { messages: Vec<(QueueId, Index)> },
+    /// The store of the standby that may have been promoted from the seal. Unsealing resets it. Also a snapshot piece.
+    SealClaimant { standby: Option<StoreId> },
+    /// Replaces the headers that consumers have added to a queued message, as a field table. Also a snapshot piece.
+    Annotations { queue: QueueId, message: Index, headers: Bytes },
+    /// These queues have refused the next message, and take it only for its dead letter. They do not remember its key.
+    Refusers { queues: Vec<QueueId> },
+    /// Replaces the deferrals of queued messages. A staged one takes effect with the next requeue or transaction. Backups
+    /// receive it only if the queue's messages are replicated. Also a snapshot piece.
+    Defer { queue: QueueId, messages: Vec<Deferral>, is_staged: bool, is_replicated: bool },
     /// A record of a fictitious next cluster version, for upgrade tests. Changes nothing.
     #[cfg(feature = "made-up-version")]
     MadeUp { epoch: crate::Epoch },
@@ -137,7 +156,7 @@ impl Record {
                 Self::Staged { targets, message }
             }
             Self::DequeueHere { .. } | Self::RequeueHere { .. } | Self::PurgeHere { .. } => Self::Withheld,
-            _ if self.extended().is_some_and(ExtendedRecord::is_local) => Self::Withheld,
+            Self::QueueKey { is_replicated: false, .. } | Self::Defer { is_replicated: false, .. } => Self::Withheld,
             _ => return None,
         })
     }
@@ -252,6 +271,16 @@ impl Record {
     const EXCHANGE_DECLARE_EXTENDED: u8 = 110;
     const STREAM: u8 = 120;
     const BRANCH: u8 = 121;
+    const DEADLINES: u8 = 130;
+    const QUEUE_KEY: u8 = 131;
+    const QUEUE_KEY_HERE: u8 = 132;
+    const KEY_HORIZON: u8 = 133;
+    pub(crate) const DISPLACED: u8 = 134;
+    pub(crate) const SEAL_CLAIMANT: u8 = 135;
+    pub(crate) const ANNOTATIONS: u8 = 136;
+    const REFUSERS: u8 = 137;
+    pub(crate) const DEFER: u8 = 138;
+    pub(crate) const DEFER_HERE: u8 = 139;
 
     /// Whether [`Self::In`] may wrap a record with this tag.
     const fn can_be_wrapped(tag: u8) -> bool {
@@ -288,8 +317,7 @@ impl Record {
 
     /// Whether [`Self::for_followers`] replaces a record with this tag.
     pub(crate) fn is_local(tag: u8) -> bool {
-        (Self::FIRST_HERE..=Self::LAST_HERE).contains(&tag)
-            || [ExtendedRecord::QUEUE_KEY_HERE, ExtendedRecord::DEFER_HERE].contains(&tag)
+        (Self::FIRST_HERE..=Self::LAST_HERE).contains(&tag) || [Self::QUEUE_KEY_HERE, Self::DEFER_HERE].contains(&tag)
     }
     #[cfg(feature = "made-up-version")]
     pub(crate) const MADE_UP: u8 = 255;
@@ -354,6 +382,25 @@ impl Record {
             Self::Admin(change) => change.write(w),
             Self::Stream(record) => record.write(w.u8(Self::STREAM)),
             Self::Branch(record) => record.write(Self::BRANCH, w),
+            Self::Deadlines { message_ms, key_ms } => _ = w.u8(Self::DEADLINES).varint(*message_ms).varint(*key_ms),
+            Self::QueueKey { queue, key, expires_ms, is_replicated } => {
+                w.u8(if *is_replicated { Self::QUEUE_KEY } else { Self::QUEUE_KEY_HERE });
+                w.u64(queue.0.0).u128(u128::from_be_bytes(key.0)).varint(*expires_ms);
+            }
+            Self::KeyHorizon { wall_ms } => _ = w.u8(Self::KEY_HORIZON).u64(*wall_ms),
+            Self::Displaced { messages } => {
+                w.u8(Self::DISPLACED).list(messages, |w, (queue, index)| _ = w.u64(queue.0.0).u64(index.0));
+            }
+            Self::Refusers { queues } => _ = w.u8(Self::REFUSERS).list(queues, |w, queue| _ = w.u64(queue.0.0)),
+            Self::SealClaimant { standby: None } => _ = w.u8(Self::SEAL_CLAIMANT).bool(false),
+            Self::SealClaimant { standby: Some(store) } => _ = w.u8(Self::SEAL_CLAIMANT).bool(true).u128(store.0),
+            Self::Annotations { queue, message, headers } => {
+                w.u8(Self::ANNOTATIONS).u64(queue.0.0).u64(message.0).bytes(headers);
+            }
+            Self::Defer { queue, messages, is_staged, is_replicated } => {
+                w.u8(if *is_replicated { Self::DEFER } else { Self::DEFER_HERE }).u64(queue.0.0).bool(*is_staged);
+                w.list(messages, |w, it| _ = w.u64(it.message.0).varint(it.due_ms).u32(it.failures));
+            }
             Self::Session(change) => change.write(w.u8(Self::SESSION)),
             Self::Marks { marks } => write_marks(w.u8(Self::MARKS), marks),
             Self::MarksBegin { unmarked_up_to } => _ = w.u8(Self::MARKS_BEGIN).u64(unmarked_up_to.0),
@@ -455,10 +502,34 @@ impl Record {
                 let vhost = r.other_vhost(Self::can_be_wrapped)?;
                 return Ok(Self::In { vhost, change: Box::new(Self::decode(r.0, body)?) });
             }
+            Self::DEADLINES => Self::Deadlines { message_ms: r.varint()?, key_ms: r.varint()? },
+            tag @ (Self::QUEUE_KEY | Self::QUEUE_KEY_HERE) => Self::QueueKey {
+                queue: r.queue()?,
+                key: MessageKey(r.u128()?.to_be_bytes()),
+                expires_ms: r.varint()?,
+                is_replicated: tag == Self::QUEUE_KEY,
+            },
+            Self::KEY_HORIZON => Self::KeyHorizon { wall_ms: r.u64()? },
+            Self::DISPLACED => {
+                let messages = (0..r.count(16)?).map(|_| Ok((r.queue()?, r.index()?)));
+                Self::Displaced { messages: messages.collect::<Result<_, RecordError>>()? }
+            }
+            Self::SEAL_CLAIMANT => {
+                Self::SealClaimant { standby: r.bool()?.then(|| r.u128().map(StoreId)).transpose()? }
+            }
+            Self::ANNOTATIONS => Self::Annotations { queue: r.queue()?, message: r.index()?, headers: r.bytes()? },
+            Self::REFUSERS => Self::Refusers { queues: (0..r.count(8)?).map(|_| r.queue()).collect::<Result<_, _>>()? },
+            tag @ (Self::DEFER | Self::DEFER_HERE) => {
+                let (queue, is_staged) = (r.queue()?, r.bool()?);
+                let messages = (0..r.count(13)?)
+                    .map(|_| Ok(Deferral { message: r.index()?, due_ms: r.varint()?, failures: r.u32()? }));
+                let messages: Vec<Deferral> = messages.collect::<Result<_, RecordError>>()?;
+                Self::Defer { queue, messages, is_staged, is_replicated: tag == Self::DEFER }
+            }
             tag if Admin::is_tag(tag) => Self::Admin(Admin::read(tag, &mut r)?),
             #[cfg(feature = "made-up-version")]
             Self::MADE_UP => Self::MadeUp { epoch: crate::Epoch(r.u64()?) },
-            tag => ExtendedRecord::read(tag, &mut r)?.into(),
+            tag => return Err(RecordError::UnknownTag { tag }),
         };
         r.finish()?;
         Ok(record)

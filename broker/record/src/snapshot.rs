@@ -5,13 +5,13 @@ use bytes::{Bytes, BytesMut};
 
 use crate::admin::{Admin, read_vhost, write_vhost};
 use crate::branch::BranchRecord;
-use crate::extended::ExtendedRecord;
 use crate::fields::{
     read_any_replicate, read_binding, read_exchange, read_extended_exchange, read_held, read_message, read_parts,
     read_queue, read_replicate, write_binding, write_exchange, write_held, write_message, write_parts, write_queue,
 };
 use crate::keys::{MessageKey, read_keys, write_keys};
 use crate::marks::{DeliveryMark, read_marks, write_marks};
+use crate::record::Record;
 use crate::record::{Message, PartRef, RecordError};
 use crate::rejections::{Rejection, read_rejections, write_rejections};
 use crate::retained::{DeathReason, read_retained, write_retained};
@@ -94,6 +94,8 @@ pub enum BasePiece {
     Stream(StreamRecord),
     /// Part of a prepared branch. After the unclaimed parts and before [`Self::TopologyEnd`].
     Branch(Box<BranchRecord>),
+    /// One of the records that are also snapshot pieces, with the same tag. Before [`Self::TopologyEnd`].
+    Record(Record),
 }
 
 /// The owner of a set of deduplication keys.
@@ -212,6 +214,7 @@ impl BasePiece {
             Self::TopologyEnd => _ = w.u8(5),
             Self::Stream(record) => record.write(w.u8(Self::STREAM)),
             Self::Branch(record) => record.write(Self::BRANCH, w),
+            Self::Record(record) => record.encode_meta(w.0),
             Self::Marks { marks } => write_marks(w.u8(Self::MARKS), marks),
             Self::MarksBegin { unmarked_up_to } => _ = w.u8(Self::MARKS_BEGIN).u64(unmarked_up_to.0),
             Self::Consumed { queue } => _ = w.u8(Self::CONSUMED).u64(queue.0.0),
@@ -259,7 +262,7 @@ impl BasePiece {
 
     /// Decodes the metadata and body of a frame whose checksum has been verified.
     pub fn decode(meta: Bytes, body: Body) -> Result<Self, RecordError> {
-        let mut r = Reader(meta);
+        let mut r = Reader(meta.clone());
         let piece = match r.u8()? {
             Self::START => {
                 let sync_point = r.position()?;
@@ -308,11 +311,9 @@ impl BasePiece {
             }
             5 => Self::TopologyEnd,
             Self::STREAM => Self::Stream(StreamRecord::read(&mut r)?),
-            tag @ (ExtendedRecord::DISPLACED
-            | ExtendedRecord::SEAL_CLAIMANT
-            | ExtendedRecord::ANNOTATIONS
-            | ExtendedRecord::DEFER
-            | ExtendedRecord::DEFER_HERE) => ExtendedRecord::read(tag, &mut r)?.into(),
+            Record::DISPLACED | Record::SEAL_CLAIMANT | Record::ANNOTATIONS | Record::DEFER | Record::DEFER_HERE => {
+                return Record::decode(meta, body).map(Self::Record);
+            }
             Self::BRANCH => Self::Branch(Box::new(BranchRecord::read(&mut r)?)),
             Self::MARKS => Self::Marks { marks: read_marks(&mut r)? },
             Self::MARKS_BEGIN => Self::MarksBegin { unmarked_up_to: r.index()? },

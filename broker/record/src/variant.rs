@@ -1,9 +1,22 @@
 //! Deliberate bugs, which the simulator enables one at a time to prove that its checkers detect them. They need the
 //! Cargo feature `variants`. No broker is built with it, and without it [`is_broken`] is constant.
 
-/// A deliberate bug. Each comment describes the faulty behaviour.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Variant {
+/// Defines the enum, and the list of its variants.
+macro_rules! variants {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        /// A deliberate bug. Each comment describes the faulty behaviour.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Variant {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl Variant {
+            pub const ALL: &[Self] = &[$(Self::$name,)*];
+        }
+    };
+}
+
+variants! {
     /// Rule 1: a replica outside the in-sync set can be elected.
     ElectOutsider,
     /// Rule 2: a backup acknowledges before the epoch and its records are durable.
@@ -86,6 +99,8 @@ pub enum Variant {
     ForgetVersion,
     /// A build takes part in a cluster whose version it does not support.
     AcceptUnknownVersion,
+    /// An election raises an old cluster's version although a replica with an older build answers.
+    MigrateBesideOlderBuild,
     /// A new primary delivers from queues before their sessions have claimed their deliveries.
     NoHold,
     /// A requeued message is delivered again before its requeue is committed.
@@ -152,91 +167,6 @@ pub enum Variant {
     TrustStaleMap,
     /// The source of a move serves clients until the seal.
     MoveWithoutPause,
-}
-
-impl Variant {
-    pub const ALL: [Self; 74] = [
-        Self::ElectOutsider,
-        Self::AcknowledgeAtOnce,
-        Self::UnknownIsRefused,
-        Self::ConfirmBeforeShrink,
-        Self::AdmitTooEarly,
-        Self::IgnoreDemotion,
-        Self::ShrinkWithoutLease,
-        Self::RecoverFromSome,
-        Self::ResumeOldRole,
-        Self::AcceptForeignLog,
-        Self::ElectRolledBack,
-        Self::KeepRolledBack,
-        Self::DiscardCommitted,
-        Self::OvertakeDeferredJob,
-        Self::ForgetEarlyDequeue,
-        Self::SnapshotLateQueues,
-        Self::KeepTail,
-        Self::ReportUnsynced,
-        Self::PreallocateBeyondSegment,
-        Self::SnapshotAheadOfLog,
-        Self::ForgetRejections,
-        Self::SplitTransaction,
-        Self::CommitOkAtOnce,
-        Self::CloseOkAtOnce,
-        Self::MixUploads,
-        Self::DropAtPromotion,
-        Self::UnboundedExcess,
-        Self::AcceptWhenFull,
-        Self::ForgetRetained,
-        Self::ReleaseAtPromotion,
-        Self::SplitRelease,
-        Self::DeliverBeforeMark,
-        Self::EvictWithoutLease,
-        Self::RejoinAfterStop,
-        Self::FinishBatchEarly,
-        Self::CompleteSnapshotEarly,
-        Self::TruncateIntoSnapshot,
-        Self::RaiseVersionEarly,
-        Self::LowerVersion,
-        Self::ForgetVersion,
-        Self::AcceptUnknownVersion,
-        Self::NoHold,
-        Self::NoRequeueGate,
-        Self::NoOutcomes,
-        Self::NoGeneration,
-        Self::NoStamps,
-        Self::ResumeAfterLoss,
-        Self::UntrackedConsumer,
-        Self::SplitMove,
-        Self::MoveOkAtOnce,
-        Self::KeepUnreplicated,
-        Self::ForgetUnreplicated,
-        Self::ForgetWriter,
-        Self::MergePersistentConfirm,
-        Self::ConfirmAtFirstReceipt,
-        Self::ObserveUnconfirmable,
-        Self::ObserveEarlySnapshot,
-        Self::ObserveAsBackup,
-        Self::WaitForObserver,
-        Self::ForkKeepsLogId,
-        Self::ServeSealed,
-        Self::AckBeforeConfirm,
-        Self::AckAfterNack,
-        Self::AckAfterReturn,
-        Self::RepeatConfirmed,
-        Self::ForwardInCycle,
-        Self::PullForLinks,
-        Self::SecondWriter,
-        Self::WithholdSharedMessages,
-        Self::LaggingDonor,
-        Self::ServeMovedVhost,
-        Self::ActivateBeforeSeal,
-        Self::TrustStaleMap,
-        Self::MoveWithoutPause,
-    ];
-}
-
-/// Further deliberate bugs. [`Variant`] is exhaustive, so it cannot take more.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum ExtraVariant {
     /// Rule 5: a message that reaches no queue is confirmed without a later commit.
     ConfirmDropAtOnce,
     /// A link between fragments does not claim the messages that its destination has stored.
@@ -359,96 +289,12 @@ pub enum ExtraVariant {
     StallWithoutResync,
 }
 
-impl ExtraVariant {
-    pub const ALL: &[Self] = &[
-        Self::ConfirmDropAtOnce,
-        Self::IgnoreReceipts,
-        Self::ReceiptBeforeMessage,
-        Self::CarryWithoutStamp,
-        Self::ArriveWithoutHold,
-        Self::ClaimSourceIds,
-        Self::DropEnvelope,
-        Self::ForgetUsedCredit,
-        Self::ForgetDrain,
-        Self::CreditBeforeRequeue,
-        Self::DrainEarly,
-        Self::SelectorIgnoresRequeues,
-        Self::BrowserRestarts,
-        Self::SnapshotWithoutNextOffset,
-        Self::SplitPacking,
-        Self::RetainTooLittle,
-        Self::ReaderRestarts,
-        Self::ReaderResolvesAgain,
-        Self::StoreDeliveredOffset,
-        Self::MoveWithoutNextOffset,
-        Self::StampStartOfBatch,
-        Self::ReadUncommittedChunk,
-        Self::SnapshotWithoutBranches,
-        Self::PrepareOkAtOnce,
-        Self::DeliverPrepared,
-        Self::SplitDecision,
-        Self::PrepareLostDeliveries,
-        Self::MoveWithoutBranches,
-        Self::PublishWithoutMemory,
-        Self::RunAfterAbandonedPublish,
-        Self::MoveWithoutDeadlines,
-        Self::MoveWithoutKeys,
-        Self::ForgetDisplaced,
-        Self::RepairFromOnePeer,
-        Self::DropUnrepairedSegment,
-        Self::PublishWithoutDisk,
-        Self::ReferToEarlierSnapshot,
-        Self::ReleaseNeededLog,
-        Self::ShareAcrossDeadlines,
-        Self::RepairOnlyFromIntactCopy,
-        Self::SkipDamagedMessage,
-        Self::RemoveNeededOutlier,
-        Self::PassSlowRoleOn,
-        Self::KeepLogForOutlier,
-        Self::KeepUselessRemoval,
-        Self::RemoveLastElsewhere,
-        Self::UncountedDeadLetters,
-        Self::ShovelIgnoresReceipts,
-        Self::UnloggedAnnotations,
-        Self::ForgetDeferrals,
-        Self::RestartDelays,
-        Self::SnapshotWithoutDeferrals,
-        Self::FreeKeyBeforeCommit,
-        Self::DeliverBeforeScan,
-        Self::OvertakeDeferred,
-        Self::IgnoreKeyHolder,
-        Self::OwnersWithoutTickets,
-        Self::StopAtBlockedKey,
-        Self::TakeOverFromAbsent,
-        Self::StallWithoutResync,
-    ];
-
-    /// Enables this variant on this thread.
-    #[cfg(feature = "variants")]
-    pub fn enable(self) {
-        EXTRA.set(Some(self));
-    }
-
-    /// Whether this variant is enabled on this thread.
-    #[cfg(feature = "variants")]
-    pub fn is_enabled(self) -> bool {
-        EXTRA.get() == Some(self)
-    }
-
-    /// Always `false`, because this build has no variants.
-    #[cfg(not(feature = "variants"))]
-    pub const fn is_enabled(self) -> bool {
-        false
-    }
-}
-
 /// Whether this build can enable a variant. The broker asserts at compile time that it cannot.
 pub const IS_COMPILED_IN: bool = cfg!(feature = "variants");
 
 #[cfg(feature = "variants")]
 thread_local! {
     static BROKEN: std::cell::Cell<Option<Variant>> = const { std::cell::Cell::new(None) };
-    static EXTRA: std::cell::Cell<Option<ExtraVariant>> = const { std::cell::Cell::new(None) };
 }
 
 /// Enables `variant` on this thread, or with `None` restores the correct behaviour.

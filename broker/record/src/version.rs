@@ -17,9 +17,9 @@
 //! delayed-message exchanges, unreplicated messages in replicated queues, the seal, runtime parameters, and groups with
 //! the placement of virtual hosts.
 //!
-//! Assign a new tag to the next unreleased version, in this table and in `Record::since` or `BasePiece::since`. Raise
-//! [`ClusterVersion::OLDEST`] only so far that every release which can be upgraded to this build stays supported. For
-//! upgrade tests, the feature `made-up-version` adds a fictitious next version with one record that has no effect.
+//! Assign a new tag to the next unreleased version, in this table and in `Record::since` or `BasePiece::since`. A build reads
+//! the stores and backups of every earlier version, but serves only from [`ClusterVersion::OLDEST`] on. For upgrade tests,
+//! the feature `made-up-version` adds a fictitious next version with one record that has no effect.
 
 use std::fmt;
 
@@ -34,8 +34,11 @@ pub struct ClusterVersion(pub u32);
 impl ClusterVersion {
     pub const FIRST: Self = Self(1);
 
-    /// The oldest cluster version that this build supports.
-    pub const OLDEST: Self = Self::FIRST;
+    /// The oldest version at which this build joins a cluster. An election raises an older one once no older build runs.
+    pub const OLDEST: Self = Self(6);
+
+    /// The release that can join both an older cluster and one at [`Self::OLDEST`].
+    pub const BRIDGE_RELEASE: &str = "0.3.0";
 
     /// The newest cluster version that this build supports.
     pub const NEWEST: Self = Self(6 + cfg!(feature = "made-up-version") as u32);
@@ -68,6 +71,11 @@ pub struct VersionRange {
 impl VersionRange {
     /// The versions that this build supports.
     pub const OWN: Self = Self { oldest: ClusterVersion::OLDEST, newest: ClusterVersion::NEWEST };
+
+    /// The versions of the stores and backups that a build opens.
+    pub const fn readable(newest: ClusterVersion) -> Self {
+        Self { oldest: ClusterVersion::FIRST, newest }
+    }
 
     pub fn contains(self, version: ClusterVersion) -> bool {
         (self.oldest..=self.newest).contains(&version)
@@ -112,7 +120,7 @@ impl fmt::Display for UnknownVersion {
         if *cluster > knows.newest {
             write!(f, "upgrade to a build that supports version {cluster}; the cluster version cannot be lowered")
         } else {
-            write!(f, "first upgrade to a build that supports both version {cluster} and version {}", knows.oldest)
+            write!(f, "upgrade all replicas to release {} first", ClusterVersion::BRIDGE_RELEASE)
         }
     }
 }
@@ -210,9 +218,8 @@ mod tests {
              the cluster version cannot be lowered"
         );
         assert_eq!(
-            told(range(3, 3), 1),
-            "supports version 3, but the cluster is at version 1: first upgrade to a build that supports both \
-             version 1 and version 3"
+            told(range(6, 6), 5),
+            "supports version 6, but the cluster is at version 5: upgrade all replicas to release 0.3.0 first"
         );
     }
 }

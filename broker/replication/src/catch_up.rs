@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use understudy_record::version::ClusterVersion;
 use understudy_record::{BacklogCursor, Epoch, Position, QueueId};
 
 use crate::backup::Session;
@@ -13,17 +12,8 @@ use crate::message::{Backlog, BacklogQueue, Base, HalfBase, SyncId};
 /// Concurrent backlog requests: enough to hide a round trip, few enough to leave room for the record stream.
 const PARALLEL_REQUESTS: usize = 4;
 
-/// From this cluster version on, every primary answers a request for several queues.
-const BATCHES_SINCE: ClusterVersion = ClusterVersion(4);
-
-/// From this one on, it reads their messages in the order of the log, so large queues share a request too.
-const RUNS_SINCE: ClusterVersion = ClusterVersion(6);
-
+/// The primary reads a request's messages in the order of the log, so large queues can share one.
 const BATCH_QUEUES: usize = 512;
-
-/// Before [`RUNS_SINCE`], a request for several queues costs the primary about as much as one chunk of a large queue.
-const BATCH_MESSAGES: u64 = 512;
-const BATCH_BYTES: u64 = 512 << 10;
 
 /// The queues of one request, each with the place at which its backlog continues.
 pub(crate) type Request = Vec<(QueueId, BacklogCursor)>;
@@ -159,18 +149,12 @@ impl CatchUp {
     }
 
     /// The next request, if a queue is waiting and there is room.
-    pub(crate) fn next_request(&mut self, version: ClusterVersion) -> Option<Request> {
+    pub(crate) fn next_request(&mut self) -> Option<Request> {
         if self.requests.len() >= PARALLEL_REQUESTS {
             return None;
         }
         let first = self.waiting.front()?.queue;
-        let (mut messages, mut bytes) = (0_u64, 0_u64);
-        let fitting =
-            self.waiting.iter().take(if version >= BATCHES_SINCE { BATCH_QUEUES } else { 1 }).take_while(|queue| {
-                (messages, bytes) = (messages.saturating_add(queue.messages), bytes.saturating_add(queue.bytes));
-                version >= RUNS_SINCE || messages <= BATCH_MESSAGES && bytes <= BATCH_BYTES
-            });
-        let count = fitting.count().max(1);
+        let count: usize = self.waiting.len().min(BATCH_QUEUES);
         self.requests.insert(first, count);
         let mut request = Request::with_capacity(count);
         for queue in self.waiting.drain(..count) {
@@ -265,7 +249,7 @@ mod tests {
     #[test]
     fn removed_messages_count_as_done_when_their_queue_is() {
         let mut catch_up = catch_up(vec![queue(1, 50, 500), queue(2, 50, 500)]);
-        assert_eq!(std::iter::from_fn(|| catch_up.next_request(ClusterVersion::FIRST)).count(), 2);
+        assert_eq!(std::iter::from_fn(|| catch_up.next_request()).count(), 1);
         assert!(catch_up.record_chunk(at(5), &chunk(1, BacklogCursor::START, 70, 20, false)));
         let progress = catch_up.progress(at(10));
         assert_eq!((progress.messages_done, progress.bytes_done, progress.bytes_per_second), (20, 200, 20));
@@ -279,7 +263,7 @@ mod tests {
     #[test]
     fn a_chunk_is_accepted_once_and_in_order() {
         let mut catch_up = catch_up(vec![queue(1, 50, 500)]);
-        catch_up.next_request(ClusterVersion::FIRST);
+        catch_up.next_request();
         assert!(catch_up.record_chunk(at(1), &chunk(1, BacklogCursor::START, 70, 20, false)));
         assert!(!catch_up.record_chunk(at(1), &chunk(1, BacklogCursor::START, 70, 20, false)), "twice");
         assert!(!catch_up.record_chunk(at(1), &chunk(1, Index(60).into(), 50, 5, false)), "one is missing");
@@ -292,7 +276,7 @@ mod tests {
     #[test]
     fn the_rate_covers_only_recent_samples() {
         let mut catch_up = catch_up(vec![queue(1, 1 << 40, 1 << 40)]);
-        catch_up.next_request(ClusterVersion::FIRST);
+        catch_up.next_request();
         assert_eq!(catch_up.progress(at(0)).remaining, None);
         let mut from = BacklogCursor::START;
         for second in 1..=100 {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use understudy_protocol::extension::Credit;
 use understudy_protocol::stream::{ReaderPosition, offset_of_index};
 use understudy_protocol::{DeliveryId, DeliveryTag, FieldValue, Method, TICKET_ARGUMENT, basic, session};
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, OutcomeKind, QueueId, ShortStr};
 
 use crate::event::Request;
@@ -80,7 +80,7 @@ impl Channel {
     /// Counts a delivery that has just been added. A browser's is never claimed, and becomes its position.
     pub(crate) fn use_credit(&mut self, consumer_tag: &ShortStr, tag: DeliveryTag) {
         let Some(credit) = self.consumers.credit_mut(consumer_tag) else { return };
-        if !ExtraVariant::ForgetUsedCredit.is_enabled() {
+        if !is_broken(Variant::ForgetUsedCredit) {
             credit.note_delivered();
         }
         if let Some(last) = credit.browsed_mut()
@@ -94,7 +94,7 @@ impl Channel {
     pub(crate) fn advance_reader(&mut self, consumer_tag: &ShortStr, tag: DeliveryTag) {
         if let Some(position) = self.consumers.positions.get_mut(consumer_tag)
             && let Some(offset) = self.deliveries.unacked.get(&tag).and_then(|held| offset_of_index(held.id.index))
-            && !ExtraVariant::ReaderRestarts.is_enabled()
+            && !is_broken(Variant::ReaderRestarts)
         {
             *position = ReaderPosition::new(offset + 1, 0);
         }
@@ -107,7 +107,7 @@ impl Channel {
         if let Some(position) = self.deliveries.announced[1].and_then(ReaderPosition::of_announcement) {
             self.deliveries.forget_call();
             self.consumers.positions.insert(consume.consumer_tag.clone(), position);
-            if ExtraVariant::ReaderResolvesAgain.is_enabled() {
+            if is_broken(Variant::ReaderResolvesAgain) {
                 arguments = arguments.with("start", position.offset.cast_signed());
             }
         }
@@ -159,9 +159,9 @@ impl Consumers {
     /// Writes each consumer's current credit into the arguments that restore it. If a requeue has to be repeated, the credit
     /// is withheld until then. Otherwise later messages, or the end of a drain, would overtake the requeued one.
     pub(crate) fn record_credits(&mut self, repeats_requeue: bool) {
-        self.is_withheld = repeats_requeue && !ExtraVariant::CreditBeforeRequeue.is_enabled();
+        self.is_withheld = repeats_requeue && !is_broken(Variant::CreditBeforeRequeue);
         for (tag, mut credit) in self.credits.iter().map(|(tag, credit)| (tag, *credit)) {
-            if self.is_withheld || ExtraVariant::ForgetDrain.is_enabled() && credit.drain().is_some() {
+            if self.is_withheld || is_broken(Variant::ForgetDrain) && credit.drain().is_some() {
                 credit.end_drain();
             }
             if let Some((_, consumer)) = self.by_tag.get_mut(tag) {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use understudy_core::{Core, QueueStats};
 use understudy_node::{NodeStatus, RoleStatus};
-use understudy_record::{BasePiece, Epoch, ExtendedRecord, Index, Record};
+use understudy_record::{BasePiece, Epoch, Index, Record};
 
 use crate::client::PREFETCH;
 use crate::ledger::{LIMIT, REFUSING, RING, RING_DEAD};
@@ -39,7 +39,7 @@ impl Bounds {
         let term = self.terms.entry(epoch).or_default();
         let displaced: &mut BTreeSet<Index> = term.displaced.get_or_insert_with(|| displaced_in(core));
         // At the first record, `core` has already applied this primary's whole first turn.
-        if let Some(ExtendedRecord::Displaced { messages }) = record.extended() {
+        if let Record::Displaced { messages } = record {
             displaced.retain(|index| messages.iter().all(|(_, own)| own != index));
         }
         match record {
@@ -110,8 +110,8 @@ impl Bounds {
 }
 
 fn displaced_in(core: &Core) -> BTreeSet<Index> {
-    let of_piece = |piece: &BasePiece| match piece.extended() {
-        Some(ExtendedRecord::Displaced { messages }) => messages.clone(),
+    let of_piece = |piece: &BasePiece| match piece {
+        BasePiece::Record(Record::Displaced { messages }) => messages.clone(),
         _ => Vec::new(),
     };
     core.snapshot_topology().iter().flat_map(of_piece).map(|(_, index)| index).collect()

@@ -5,28 +5,25 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use understudy_group::GroupVariant;
-use understudy_record::variant::{ExtraVariant, Variant, break_rule};
+use understudy_record::variant::{Variant, break_rule};
 use understudy_sim::{Extra, Failure, Outcome, Scenario, run_scenario, run_with};
 
 /// A deliberate bug of any kind.
 #[derive(Clone, Copy)]
 pub(crate) enum Bug {
     Cluster(Variant),
-    Extra(ExtraVariant),
     Group(GroupVariant),
 }
 
 impl Bug {
     fn all() -> impl Iterator<Item = Self> {
-        let extra = ExtraVariant::ALL.iter().copied().map(Self::Extra);
         let group = GroupVariant::ALL.iter().copied().map(Self::Group);
-        Variant::ALL.into_iter().map(Self::Cluster).chain(extra).chain(group)
+        Variant::ALL.iter().copied().map(Self::Cluster).chain(group)
     }
 
     fn name(self) -> String {
         match self {
             Self::Cluster(variant) => format!("{variant:?}"),
-            Self::Extra(variant) => format!("{variant:?}"),
             Self::Group(variant) => format!("{variant:?}"),
         }
     }
@@ -35,7 +32,6 @@ impl Bug {
     pub(crate) fn enable(self) {
         match self {
             Self::Cluster(variant) => break_rule(Some(variant)),
-            Self::Extra(variant) => variant.enable(),
             Self::Group(variant) => variant.enable(),
         }
     }
@@ -50,55 +46,55 @@ impl Bug {
     /// The run that must catch a bug in the subject of an extra workload.
     fn extra_run(self) -> Option<(Scenario, Extra)> {
         match self {
-            Self::Extra(ExtraVariant::MoveWithoutNextOffset) => Some((Scenario::Group, Extra::Streams)),
-            Self::Extra(
-                ExtraVariant::SnapshotWithoutNextOffset
-                | ExtraVariant::SplitPacking
-                | ExtraVariant::StampStartOfBatch
-                | ExtraVariant::ReadUncommittedChunk
-                | ExtraVariant::RetainTooLittle
-                | ExtraVariant::ReaderRestarts
-                | ExtraVariant::ReaderResolvesAgain
-                | ExtraVariant::StoreDeliveredOffset
-                | ExtraVariant::TakeOverFromAbsent,
+            Self::Cluster(Variant::MoveWithoutNextOffset) => Some((Scenario::Group, Extra::Streams)),
+            Self::Cluster(
+                Variant::SnapshotWithoutNextOffset
+                | Variant::SplitPacking
+                | Variant::StampStartOfBatch
+                | Variant::ReadUncommittedChunk
+                | Variant::RetainTooLittle
+                | Variant::ReaderRestarts
+                | Variant::ReaderResolvesAgain
+                | Variant::StoreDeliveredOffset
+                | Variant::TakeOverFromAbsent,
             ) => Some((Scenario::Elections, Extra::Streams)),
-            Self::Extra(ExtraVariant::MoveWithoutBranches) => Some((Scenario::Group, Extra::Xa)),
-            Self::Extra(
-                ExtraVariant::SnapshotWithoutBranches
-                | ExtraVariant::PrepareOkAtOnce
-                | ExtraVariant::DeliverPrepared
-                | ExtraVariant::SplitDecision
-                | ExtraVariant::PrepareLostDeliveries,
+            Self::Cluster(Variant::MoveWithoutBranches) => Some((Scenario::Group, Extra::Xa)),
+            Self::Cluster(
+                Variant::SnapshotWithoutBranches
+                | Variant::PrepareOkAtOnce
+                | Variant::DeliverPrepared
+                | Variant::SplitDecision
+                | Variant::PrepareLostDeliveries,
             ) => Some((Scenario::Elections, Extra::Xa)),
-            Self::Extra(ExtraVariant::PublishWithoutMemory | ExtraVariant::RunAfterAbandonedPublish) => {
+            Self::Cluster(Variant::PublishWithoutMemory | Variant::RunAfterAbandonedPublish) => {
                 Some((Scenario::Standard, Extra::Memory))
             }
-            Self::Extra(
-                ExtraVariant::RepairFromOnePeer
-                | ExtraVariant::DropUnrepairedSegment
-                | ExtraVariant::RepairOnlyFromIntactCopy
-                | ExtraVariant::SkipDamagedMessage,
+            Self::Cluster(
+                Variant::RepairFromOnePeer
+                | Variant::DropUnrepairedSegment
+                | Variant::RepairOnlyFromIntactCopy
+                | Variant::SkipDamagedMessage,
             ) => Some((Scenario::Standard, Extra::BitRot)),
-            Self::Extra(
-                ExtraVariant::RemoveNeededOutlier
-                | ExtraVariant::PassSlowRoleOn
-                | ExtraVariant::KeepLogForOutlier
-                | ExtraVariant::KeepUselessRemoval
-                | ExtraVariant::RemoveLastElsewhere,
+            Self::Cluster(
+                Variant::RemoveNeededOutlier
+                | Variant::PassSlowRoleOn
+                | Variant::KeepLogForOutlier
+                | Variant::KeepUselessRemoval
+                | Variant::RemoveLastElsewhere,
             ) => Some((Scenario::Standard, Extra::SlowReplicas)),
-            Self::Extra(
-                ExtraVariant::PublishWithoutDisk | ExtraVariant::ReleaseNeededLog | ExtraVariant::StallWithoutResync,
-            ) => Some((Scenario::Standard, Extra::SmallVolumes)),
-            Self::Extra(
-                ExtraVariant::ForgetDeferrals
-                | ExtraVariant::RestartDelays
-                | ExtraVariant::SnapshotWithoutDeferrals
-                | ExtraVariant::FreeKeyBeforeCommit
-                | ExtraVariant::DeliverBeforeScan
-                | ExtraVariant::OvertakeDeferred
-                | ExtraVariant::IgnoreKeyHolder
-                | ExtraVariant::OwnersWithoutTickets
-                | ExtraVariant::StopAtBlockedKey,
+            Self::Cluster(Variant::PublishWithoutDisk | Variant::ReleaseNeededLog | Variant::StallWithoutResync) => {
+                Some((Scenario::Standard, Extra::SmallVolumes))
+            }
+            Self::Cluster(
+                Variant::ForgetDeferrals
+                | Variant::RestartDelays
+                | Variant::SnapshotWithoutDeferrals
+                | Variant::FreeKeyBeforeCommit
+                | Variant::DeliverBeforeScan
+                | Variant::OvertakeDeferred
+                | Variant::IgnoreKeyHolder
+                | Variant::OwnersWithoutTickets
+                | Variant::StopAtBlockedKey,
             ) => Some((Scenario::Elections, Extra::Ordering)),
             _ => None,
         }
@@ -108,22 +104,7 @@ impl Bug {
     fn scenario(self) -> Scenario {
         match self {
             Self::Cluster(variant) => scenario_for(variant),
-            Self::Extra(ExtraVariant::ForgetDisplaced | ExtraVariant::ReferToEarlierSnapshot) => Scenario::Elections,
-            Self::Extra(ExtraVariant::UncountedDeadLetters) => Scenario::Moves,
-            Self::Extra(ExtraVariant::ConfirmDropAtOnce) => Scenario::Standard,
-            Self::Extra(
-                ExtraVariant::IgnoreReceipts | ExtraVariant::ReceiptBeforeMessage | ExtraVariant::ShovelIgnoresReceipts,
-            ) => Scenario::Links,
-            Self::Extra(
-                ExtraVariant::CarryWithoutStamp
-                | ExtraVariant::ArriveWithoutHold
-                | ExtraVariant::ClaimSourceIds
-                | ExtraVariant::MoveWithoutDeadlines
-                | ExtraVariant::MoveWithoutKeys
-                | ExtraVariant::ShareAcrossDeadlines,
-            )
-            | Self::Group(_) => Scenario::Group,
-            Self::Extra(_) => Scenario::Sessions,
+            Self::Group(_) => Scenario::Group,
         }
     }
 }
@@ -154,20 +135,32 @@ pub(crate) fn run_all(from: u64, to: u64, only: Option<Extra>) -> ExitCode {
 
 fn scenario_for(variant: Variant) -> Scenario {
     match variant {
-        Variant::CompleteSnapshotEarly | Variant::TruncateIntoSnapshot | Variant::SnapshotAheadOfLog => {
-            Scenario::Elections
-        }
-        Variant::RaiseVersionEarly | Variant::LowerVersion | Variant::ForgetVersion | Variant::AcceptUnknownVersion => {
-            Scenario::Upgrade
-        }
-        Variant::NoHold
+        Variant::ForgetDisplaced
+        | Variant::ReferToEarlierSnapshot
+        | Variant::CompleteSnapshotEarly
+        | Variant::TruncateIntoSnapshot
+        | Variant::SnapshotAheadOfLog => Scenario::Elections,
+        Variant::RaiseVersionEarly
+        | Variant::MigrateBesideOlderBuild
+        | Variant::LowerVersion
+        | Variant::ForgetVersion
+        | Variant::AcceptUnknownVersion => Scenario::Upgrade,
+        Variant::DropEnvelope
+        | Variant::ForgetUsedCredit
+        | Variant::ForgetDrain
+        | Variant::CreditBeforeRequeue
+        | Variant::DrainEarly
+        | Variant::SelectorIgnoresRequeues
+        | Variant::BrowserRestarts
+        | Variant::UnloggedAnnotations
+        | Variant::NoHold
         | Variant::NoRequeueGate
         | Variant::NoOutcomes
         | Variant::NoGeneration
         | Variant::NoStamps
         | Variant::ResumeAfterLoss
         | Variant::UntrackedConsumer => Scenario::Sessions,
-        Variant::SplitMove | Variant::MoveOkAtOnce => Scenario::Moves,
+        Variant::UncountedDeadLetters | Variant::SplitMove | Variant::MoveOkAtOnce => Scenario::Moves,
         Variant::KeepUnreplicated
         | Variant::ForgetUnreplicated
         | Variant::ForgetWriter
@@ -181,15 +174,25 @@ fn scenario_for(variant: Variant) -> Scenario {
         | Variant::ServeSealed
         | Variant::WithholdSharedMessages
         | Variant::LaggingDonor => Scenario::Standby,
-        Variant::AckBeforeConfirm
+        Variant::IgnoreReceipts
+        | Variant::ReceiptBeforeMessage
+        | Variant::ShovelIgnoresReceipts
+        | Variant::AckBeforeConfirm
         | Variant::AckAfterNack
         | Variant::AckAfterReturn
         | Variant::RepeatConfirmed
         | Variant::PullForLinks
         | Variant::ForwardInCycle => Scenario::Links,
-        Variant::ServeMovedVhost | Variant::ActivateBeforeSeal | Variant::TrustStaleMap | Variant::MoveWithoutPause => {
-            Scenario::Group
-        }
+        Variant::CarryWithoutStamp
+        | Variant::ArriveWithoutHold
+        | Variant::ClaimSourceIds
+        | Variant::MoveWithoutDeadlines
+        | Variant::MoveWithoutKeys
+        | Variant::ShareAcrossDeadlines
+        | Variant::ServeMovedVhost
+        | Variant::ActivateBeforeSeal
+        | Variant::TrustStaleMap
+        | Variant::MoveWithoutPause => Scenario::Group,
         Variant::SecondWriter => Scenario::SharedStore,
         _ => Scenario::Standard,
     }

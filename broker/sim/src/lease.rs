@@ -80,7 +80,7 @@ impl World {
             self.spread_lease();
             return Ok(());
         };
-        self.versions.check_lease(before, &lease)?;
+        self.versions.check_lease(before, &lease, self.plan.upgrade.is_some_and(|it| it.is_migration))?;
         if before.is_some_and(|before| before.cluster_version() < lease.cluster_version()) {
             self.counts.situations.note(Situation::VersionRaised);
         }

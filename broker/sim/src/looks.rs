@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use understudy_election::{Decision, Elector, Loss, decide, whom_to_follow};
+use understudy_election::{Decision, Elector, Loss, whom_to_follow};
 use understudy_node::{ControlEvent, Event, RoleStatus};
 use understudy_replication::LeaseRequest;
 
 use crate::elector::{report, view};
 use crate::network::{OPERATOR, Place};
+use crate::versions::checked_decision;
 use crate::world::{Asker, ForProcess, Happening, OPERATOR_LOOKS, World};
 
 impl World {
@@ -25,11 +26,11 @@ impl World {
         }
     }
 
-    pub(crate) fn operator_looks(&mut self) {
+    pub(crate) fn operator_looks(&mut self) -> Result<(), String> {
         let now = self.schedule.now;
         self.schedule.after(OPERATOR_LOOKS, Happening::OperatorLooks);
         if now < self.operator.away_until {
-            return;
+            return Ok(());
         }
         for machine in 0..self.machines.len() {
             let said = self.ask(OPERATOR, machine);
@@ -47,7 +48,7 @@ impl World {
             }
         }
         if self.operator.busy {
-            return;
+            return Ok(());
         }
         let names = self.names();
         let view = view(
@@ -58,26 +59,27 @@ impl World {
             &names,
             self.plan.replicated_only,
         );
-        if let Some(request) = self.request_of(decide(now, &view)) {
+        if let Some(request) = self.request_of(checked_decision(now, &view)?) {
             self.operator.busy = true;
             self.request(Asker::Operator, request);
         }
+        Ok(())
     }
 
-    pub(crate) fn backup_looks(&mut self, place: Place) {
+    pub(crate) fn backup_looks(&mut self, place: Place) -> Result<(), String> {
         let clock = self.machines[place.machine].clock(self.schedule.now);
-        let Some(process) = self.process_at(place) else { return };
+        let Some(process) = self.process_at(place) else { return Ok(()) };
         let status = process.shared.status.borrow().clone();
         if !matches!(&status.role, RoleStatus::Backup { primary: None, .. }) {
             process.sights.clear();
-            return;
+            return Ok(());
         }
         let me = process.identity.clone();
         for machine in 0..self.machines.len() {
             let said =
                 if machine == place.machine { Ok(Some(status.clone())) } else { self.ask(place.machine, machine) };
             let (name, build) = (self.machines[machine].name.clone(), self.machines[machine].build);
-            let Some(process) = self.process_at(place) else { return };
+            let Some(process) = self.process_at(place) else { return Ok(()) };
             let sight = process.sights.entry(name).or_default();
             match said {
                 Ok(Some(status)) => match report(&status, build, clock) {
@@ -89,14 +91,15 @@ impl World {
             }
         }
         let (names, replicated) = (self.names(), self.plan.replicated_only);
-        let Some(process) = self.process_at(place) else { return };
+        let Some(process) = self.process_at(place) else { return Ok(()) };
         let view = view(clock, Elector::Backup(me), &process.tracker, &process.sights, &names, replicated);
         if let Some((epoch, primary)) = whom_to_follow(&view) {
             self.control(place.machine, ControlEvent::Follow(epoch, primary));
         }
-        if let Some(request) = self.request_of(decide(clock, &view)) {
+        if let Some(request) = self.request_of(checked_decision(clock, &view)?) {
             self.request(Asker::Backup(place), request);
         }
+        Ok(())
     }
 
     pub(crate) fn request_of(&mut self, decision: Decision) -> Option<LeaseRequest> {

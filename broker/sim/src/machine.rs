@@ -114,7 +114,8 @@ pub(crate) struct Found {
 }
 
 impl Machine {
-    pub(crate) fn new(name: &str, build: VersionRange) -> Self {
+    pub(crate) fn new(name: &str) -> Self {
+        let build: VersionRange = VersionRange::OWN;
         Self {
             name: ReplicaName::new(name),
             disk: SimStorage::new(),
@@ -168,6 +169,7 @@ impl Machine {
             segment_bytes: SEGMENT_BYTES,
             retain_bytes: SEGMENT_BYTES,
             retain_for_followers_bytes: SEGMENT_BYTES * 8,
+            newest_version: self.build.newest,
         };
         let (disk, mut bypasses): (Arc<SimStorage>, Bypasses) = (self.disk.clone().into(), Bypasses::default());
         let (may_be_damaged, has_faults): (bool, bool) = (self.rot.apply(&disk), disk.has_faults());
@@ -211,13 +213,13 @@ impl Machine {
         plan: &Plan,
     ) -> Result<Option<Found>, String> {
         self.build = self.next_build;
-        let (mut journal, rebuild, frames) = self.open_log(fresh, seed, key).map_err(|error| error.to_string())?;
+        let (mut journal, rebuild, frames) = match self.open_log(fresh, seed, key) {
+            Err(OpenError::Version { .. }) => return Ok(None),
+            opened => opened.map_err(|error| error.to_string())?,
+        };
         journal.set_preallocation(SEGMENT_BYTES / 3);
         journal.set_peers(self.peers.clone());
         let version = journal.cluster_version();
-        if !self.build.contains(version) {
-            return Ok(None);
-        }
         let recovered = rebuild.finish(&journal)?;
         let (first, last) = (journal.first(), journal.last().index);
         let identity = Identity { name: self.name.clone(), store: journal.store_id(), process: ProcessId(key) };

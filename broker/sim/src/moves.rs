@@ -14,8 +14,8 @@ use rand::Rng;
 use rand::seq::IndexedRandom;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use understudy_core::{
-    Account, BrowsedMessage, Core, DEFAULT_VHOST, DELIVERY_MARKS_SINCE, MAX_BROWSED_MESSAGES, MessageState, MoveCursor,
-    MoveOutcome, MoveRefusal, MoveRequest, MoveSelection, MoveTarget,
+    Account, BrowsedMessage, Core, DEFAULT_VHOST, MAX_BROWSED_MESSAGES, MessageState, MoveCursor, MoveOutcome,
+    MoveRefusal, MoveRequest, MoveSelection, MoveTarget,
 };
 use understudy_node::{ControlEvent, Event, read_messages, read_part};
 use understudy_record::{Epoch, Frame, Index, QueueId, Record, ShortStr};
@@ -163,7 +163,7 @@ impl World {
     fn responsive_primary(&self) -> Option<Place> {
         let place = self.primary()?;
         let machine = &self.machines[place];
-        let process = machine.process.as_ref().filter(|it| it.node.core().cluster_version() >= DELIVERY_MARKS_SINCE)?;
+        let process = machine.process.as_ref()?;
         let is_responsive = !machine.is_frozen(self.schedule.now) && machine.deferred.is_empty();
         is_responsive.then_some(Place { machine: place, process: process.key })
     }

@@ -13,7 +13,7 @@ use crate::extra::Extra;
 use crate::scenario::Scenario;
 use crate::sessions::SessionPlan;
 use crate::transient::TransientPlan;
-use crate::upgrade::{Upgrade, WITHOUT_MARKS, WITHOUT_STREAMS};
+use crate::upgrade::Upgrade;
 use crate::volumes::Replacement;
 use crate::workload::Workload;
 
@@ -161,8 +161,6 @@ impl Plan {
             absence: false,
             hung: false,
             volume: None,
-            // The workload needs the cluster version to increase.
-            upgrade: self.upgrade.map(|it| Upgrade { from: WITHOUT_STREAMS, is_partial: false, ..it }),
             ..self
         };
         match extra {
@@ -233,15 +231,10 @@ impl Plan {
     fn upgrade(rng: &mut StdRng) -> Self {
         let mut plan = Self::elections(rng);
         plan.scenario = Scenario::Upgrade;
-        plan.upgrade =
-            Some(Upgrade { from: WITHOUT_MARKS, is_rolling: rng.random_bool(0.5), is_partial: rng.random_bool(0.15) });
+        plan.upgrade = Some(Upgrade::choose(rng));
         // Few enough faults that most upgrades finish among them.
         plan.pause *= 4;
         plan.lost_answers = plan.lost_answers.min(1);
-        // Deliveries write records that the previous build lacks.
-        plan.consumers = plan.consumers.max(1);
-        // The checks of these workloads expect guarantees that cluster version 4 introduced.
-        (plan.workload.transactions, plan.workload.retains_letters, plan.workload.delays) = (false, false, false);
         plan
     }
 

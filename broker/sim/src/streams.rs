@@ -215,14 +215,11 @@ impl World {
             ToPrimary::Acknowledge(ack, _) => FollowerEvent::Acknowledge(ack),
             ToPrimary::CaughtUp(floor) => FollowerEvent::CaughtUp(floor),
             ToPrimary::Leaving(reason, _) => FollowerEvent::Leaving(reason),
-            ToPrimary::Fetch { epoch, sync_id, queue, from } => {
-                return self.begin_fetch(place, Fetch { link: id, epoch, sync_id, queue, from });
-            }
-            ToPrimary::FetchBatch { epoch, sync_id, queues } if uses_donors => {
+            ToPrimary::Fetch { epoch, sync_id, queues } if uses_donors => {
                 let fetch = |(queue, from)| self.begin_fetch(place, Fetch { link: id, epoch, sync_id, queue, from });
                 return queues.into_iter().try_for_each(fetch);
             }
-            ToPrimary::FetchBatch { epoch, sync_id, queues } => {
+            ToPrimary::Fetch { epoch, sync_id, queues } => {
                 let request = |(queue, from)| {
                     let (number, (reply, answer)) = (self.network.number(), tokio::sync::oneshot::channel());
                     self.network.fetches.insert(number, Fetch { link: id, epoch, sync_id, queue, from });

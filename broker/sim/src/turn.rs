@@ -153,7 +153,12 @@ impl World {
             }
             if matches!(
                 record,
-                Record::Transaction { .. } | Record::TransactionWithRejections { .. } | Record::Branch(_)
+                Record::Transaction { .. }
+                    | Record::TransactionWithRejections { .. }
+                    | Record::Branch(_)
+                    | Record::Defer { .. }
+                    | Record::Displaced { .. }
+                    | Record::Annotations { .. }
             ) {
                 decision = Some(frame.position.index);
             }

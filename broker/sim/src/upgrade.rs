@@ -1,8 +1,7 @@
-//! [`Scenario::Upgrade`](crate::Scenario): a cluster starts with the previous build and moves to the current one. Both run the
-//! current code, and differ in the cluster versions that they support. The safety checks are in `versions`.
+//! [`Scenario::Upgrade`](crate::Scenario): a cluster starts with the current build and moves to one of the next cluster version.
+//! Both run the current code, and differ in the versions that they support. The safety checks are in `versions`.
 
 use rand::Rng;
-use understudy_core::{DELIVERY_MARKS_SINCE, STREAMS_SINCE};
 use understudy_node::ControlEvent;
 use understudy_record::version::{ClusterVersion, VersionRange};
 
@@ -11,27 +10,32 @@ use crate::report::Situation;
 use crate::run::is_whole;
 use crate::world::{Happening, World};
 
-pub(crate) const WITHOUT_MARKS: VersionRange = build_before(DELIVERY_MARKS_SINCE);
-pub(crate) const WITHOUT_STREAMS: VersionRange = build_before(STREAMS_SINCE);
-
-const fn build_before(version: u32) -> VersionRange {
-    VersionRange { newest: ClusterVersion(version - 1), ..VersionRange::OWN }
-}
+const NEXT: ClusterVersion = ClusterVersion(ClusterVersion::NEWEST.0 + 1);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Upgrade {
-    /// The previous build.
-    pub(crate) from: VersionRange,
+    /// The next build cannot join a cluster of the current version, so an election has to raise the version.
+    pub(crate) is_migration: bool,
     /// Replicas stop gracefully, in the operator's order. Otherwise they are killed in any order until the faults end.
     pub(crate) is_rolling: bool,
-    /// The first replica keeps the previous build, so the cluster version must not change.
+    /// The first replica keeps the current build, so the cluster version must not change.
     pub(crate) is_partial: bool,
 }
 
 impl Upgrade {
+    pub(crate) fn choose(rng: &mut impl Rng) -> Self {
+        let is_migration: bool = rng.random_bool(0.25);
+        let (is_rolling, is_partial): (bool, bool) = (rng.random_bool(0.5), rng.random_bool(0.15));
+        Self { is_migration, is_rolling: is_rolling && !is_migration, is_partial: is_partial && !is_migration }
+    }
+
+    fn next_build(self) -> VersionRange {
+        VersionRange { oldest: if self.is_migration { NEXT } else { ClusterVersion::OLDEST }, newest: NEXT }
+    }
+
     /// The build with which `machine` ends the run.
     fn target(self, machine: usize) -> VersionRange {
-        if self.is_partial && machine == 0 { self.from } else { VersionRange::OWN }
+        if self.is_partial && machine == 0 { VersionRange::OWN } else { self.next_build() }
     }
 }
 
@@ -45,16 +49,17 @@ impl World {
             self.counts.situations.note(Situation::OutdatedReplica);
         }
         let anyone = self.rng.random_range(0..self.machines.len());
-        let (is_graceful, outdated) = (upgrade.is_rolling || self.is_calm, self.machines.iter().position(is_outdated));
+        let cannot_wait = |it: &Machine| it.build == VersionRange::OWN && (upgrade.is_migration || is_outdated(it));
+        let (is_graceful, outdated) = (upgrade.is_rolling || self.is_calm, self.machines.iter().position(cannot_wait));
         if !self.is_calm && self.rng.random_bool(0.2) {
-            self.roll_back(anyone, upgrade.from, is_graceful);
+            self.roll_back(anyone, VersionRange::OWN, is_graceful);
         } else if !is_graceful {
             self.install(anyone, upgrade.target(anyone), false);
         } else if let Some(machine) = outdated {
-            self.install(machine, VersionRange::OWN, true);
+            self.install(machine, upgrade.next_build(), true);
         } else if let Some(machine) = self.next_to_update(upgrade) {
             self.counts.situations.note(Situation::RollingRestart);
-            self.install(machine, VersionRange::OWN, true);
+            self.install(machine, upgrade.next_build(), true);
         }
     }
 

@@ -10,7 +10,6 @@ use rand::rngs::StdRng;
 use understudy_core::DEFAULT_VHOST;
 use understudy_election::Stored;
 use understudy_node::{BacklogReply, ChunkToSend, ClientEvent, Event, ToPrimary};
-use understudy_record::version::VersionRange;
 use understudy_record::{Epoch, Index, ReplicaName};
 use understudy_replication::{Backlog, LeaseAnswer, LeaseRequest, PrimaryMessage, StreamId};
 
@@ -158,8 +157,7 @@ impl World {
         let plan = if let Some(extra) = extra { plan.with(extra) } else { plan };
         let is_group = scenario == Scenario::Group;
         let vhost = if is_group { crate::group::VHOST } else { DEFAULT_VHOST };
-        let build = plan.upgrade.map_or(VersionRange::OWN, |upgrade| upgrade.from);
-        let machines = (0..plan.replicas).map(|place| Machine::new(&format!("orders-{place}"), build)).collect();
+        let machines = (0..plan.replicas).map(|place| Machine::new(&format!("orders-{place}"))).collect();
         let mut world = Self {
             rng,
             schedule: Schedule::new(),
@@ -290,7 +288,7 @@ impl World {
                 Ok(())
             }
             Happening::OperatorLooks => {
-                self.operator_looks();
+                self.operator_looks()?;
                 Ok(())
             }
             Happening::Request(asker, request, lost) => {

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use understudy_core::{AdminCommand, AdminRequest, LimitOf};
+use understudy_core::{AdminCommand, LimitOf};
 use understudy_net::listen::canonical;
 use understudy_node::AdminOutcomes;
 use understudy_record::branch::Decision;
@@ -19,13 +19,9 @@ pub(super) struct Audit {
 }
 
 impl Audit {
-    pub(super) fn new(
-        user: String,
-        client: Option<SocketAddr>,
-        requests: impl IntoIterator<Item = AdminRequest>,
-    ) -> Self {
+    pub(super) fn new(user: String, client: Option<SocketAddr>, commands: &[AdminCommand]) -> Self {
         let client = client.map_or_else(|| "gRPC".to_owned(), |address| canonical(address).to_string());
-        Self { user, client, changes: requests.into_iter().map(|request| describe(&request)).collect() }
+        Self { user, client, changes: commands.iter().map(describe).collect() }
     }
 
     /// Logs the commands that changed something. Without `outcomes`, logs all of them with an unknown outcome.
@@ -49,35 +45,7 @@ impl Audit {
     }
 }
 
-fn describe(request: &AdminRequest) -> Option<String> {
-    Some(match request {
-        AdminRequest::Command { command, .. } => describe_command(command)?,
-        AdminRequest::PauseQueue { vhost, queue, pauses } => {
-            format!("{} queue '{queue}' in '{vhost}'", if *pauses { "pause" } else { "resume" })
-        }
-        AdminRequest::ResolveBranch { vhost, user, xid, decision } => {
-            let verb = match decision {
-                Some(Decision::Commit) => "commit",
-                Some(Decision::Rollback) => "rollback",
-                None => "forget",
-            };
-            format!("XA branch of '{user}' in '{vhost}': {verb} {xid}")
-        }
-        AdminRequest::PurgeWaiting { vhost, name, is_exchange, .. } => {
-            let what: &str = if *is_exchange { "delayed messages of exchange" } else { "dead letters of queue" };
-            format!("purge {what} '{name}' in '{vhost}'")
-        }
-        AdminRequest::RetryNow { vhost, queue, messages } => {
-            format!("retry {} messages of queue '{queue}' in '{vhost}' now", messages.len())
-        }
-        AdminRequest::GiveUp { records } => {
-            format!("give up the messages of the damaged records {:?}", Vec::from_iter(records.iter().map(|it| it.0)))
-        }
-        _ => "an internal change".to_owned(),
-    })
-}
-
-fn describe_command(command: &AdminCommand) -> Option<String> {
+fn describe(command: &AdminCommand) -> Option<String> {
     use AdminCommand::*;
     let policy_kind = |operator: &bool| if *operator { "operator policy" } else { "policy" };
     Some(match command {
@@ -112,6 +80,30 @@ fn describe_command(command: &AdminCommand) -> Option<String> {
         MoveVhost { vhost, to } => format!("move vhost '{vhost}' to set '{to}'"),
         CancelMove { vhost } => format!("cancel the move of vhost '{vhost}'"),
         SpreadVhost { vhost } => format!("spread vhost '{vhost}'"),
+        PauseQueue { vhost, queue, pauses } => {
+            format!("{} queue '{queue}' in '{vhost}'", if *pauses { "pause" } else { "resume" })
+        }
+        ResolveBranch { vhost, user, xid, decision } => {
+            let verb = match decision {
+                Some(Decision::Commit) => "commit",
+                Some(Decision::Rollback) => "rollback",
+                None => "forget",
+            };
+            format!("XA branch of '{user}' in '{vhost}': {verb} {xid}")
+        }
+        PurgeWaiting { vhost, name, is_exchange, .. } => {
+            let what: &str = if *is_exchange { "delayed messages of exchange" } else { "dead letters of queue" };
+            format!("purge {what} '{name}' in '{vhost}'")
+        }
+        RetryNow { vhost, queue, messages } => {
+            format!("retry {} messages of queue '{queue}' in '{vhost}' now", messages.len())
+        }
+        GiveUp { records } => {
+            format!("give up the messages of the damaged records {:?}", Vec::from_iter(records.iter().map(|it| it.0)))
+        }
+        DisconnectUser { .. } | RepairGroup(_) | RemoveSpreadObject(_) | PurgeFragment(_) => {
+            "an internal change".to_owned()
+        }
         DeclareExchange { .. } | DeclareQueue { .. } | Bind(_) | SetGroup { .. } | Assign { .. } => return None,
     })
 }

@@ -203,7 +203,6 @@ pub(super) fn outcomes(checked: Vec<Result<String, String>>, outcomes: AdminOutc
             Ok((false, warning)) => (Kind::Unchanged, warning),
             Err(Refusal::Differs(why)) => (Kind::Differs, why),
             Err(Refusal::Refused(why)) => (Kind::Refused, why),
-            Err(Refusal::Unsupported(why)) => (Kind::Unsupported, why),
         };
         wire::AdminOutcome { kind: kind.into(), why }
     });

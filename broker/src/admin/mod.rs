@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use tonic::Status;
-use understudy_core::{AdminCommand, AdminRequest, Core, Definitions, PolicyChangeCost};
+use understudy_core::{AdminCommand, Core, Definitions, PolicyChangeCost};
 use understudy_node::{AdminOutcomes, ControlEvent, RoleStatus, Shared};
 use understudy_proto as wire;
 use understudy_record::{LogId, ShortStr};
@@ -89,23 +89,22 @@ impl LocalNode {
         let checked = changes.iter().map(|change| change.as_ref().map(convert::warning).map_err(String::clone));
         let checked = checked.collect();
         let commands: Vec<_> = changes.into_iter().flatten().collect();
-        let audit: Audit = Audit::new(caller.user.clone(), caller.client, commands.iter().cloned().map(Into::into));
-        let requests: Vec<AdminRequest> = commands.into_iter().map(|command| substitute(command).into()).collect();
-        let outcomes: AdminOutcomes = self.run_audited(audit, requests).await?;
+        let audit: Audit = Audit::new(caller.user.clone(), caller.client, &commands);
+        let outcomes: AdminOutcomes = self.run_audited(audit, commands.into_iter().map(substitute).collect()).await?;
         Ok(convert::outcomes(checked, outcomes).outcomes)
     }
 
     /// Applies and logs an XA decision or a pause, which [`Self::administer`] refuses. Returns the reason for a refusal.
-    pub(crate) async fn apply_locally(&self, caller: Caller, request: AdminRequest) -> Result<Option<String>, Status> {
-        let audit: Audit = Audit::new(caller.user, caller.client, [request.clone()]);
-        Ok(self.run_audited(audit, vec![request]).await?.pop().and_then(|outcome| Some(outcome.err()?.to_string())))
+    pub(crate) async fn apply_locally(&self, caller: Caller, command: AdminCommand) -> Result<Option<String>, Status> {
+        let audit: Audit = Audit::new(caller.user, caller.client, std::slice::from_ref(&command));
+        Ok(self.run_audited(audit, vec![command]).await?.pop().and_then(|outcome| Some(outcome.err()?.to_string())))
     }
 
-    async fn run_audited(&self, audit: Audit, requests: Vec<AdminRequest>) -> Result<AdminOutcomes, Status> {
+    async fn run_audited(&self, audit: Audit, commands: Vec<AdminCommand>) -> Result<AdminOutcomes, Status> {
         let core: CoreHandle = self.core.clone();
         // Spawn a task, so that the change is logged even if the caller disconnects.
         let task = tokio::spawn(async move {
-            let outcomes = core.request(requests).await;
+            let outcomes = core.administer(commands).await;
             if !matches!(outcomes, Err(RequestError::Refused(_))) {
                 audit.log(outcomes.as_ref().ok());
             }
@@ -142,11 +141,11 @@ impl LocalNode {
     }
 
     /// Applies the broker's own commands, without validation, and waits for their commit. Returns the refusals.
-    pub(crate) async fn run(&self, commands: Vec<impl Into<AdminRequest>>) -> Result<Vec<String>, Status> {
+    pub(crate) async fn run(&self, commands: Vec<AdminCommand>) -> Result<Vec<String>, Status> {
         if commands.is_empty() {
             return Ok(Vec::new());
         }
-        let outcomes = self.core.request(commands.into_iter().map(Into::into).collect()).await?;
+        let outcomes = self.core.administer(commands).await?;
         Ok(outcomes.into_iter().filter_map(|outcome| Some(outcome.err()?.to_string())).collect())
     }
 
@@ -191,10 +190,9 @@ impl LocalNode {
         if !changes.iter().any(|change| matches!(change, Ok(AdminCommand::SetParameter { .. }))) {
             return Ok(());
         }
-        let read = |core: &Core| (core.parameters(), core.group().map(|_| core.cluster_version()));
-        let ((stored, version), log) = (self.inspect(read).await?, self.log_id()?);
+        let (stored, log) = (self.inspect(Core::parameters).await?, self.log_id()?);
         for change in changes {
-            if let Ok(Err(why)) = change.as_mut().map(|command| parameters::complete(command, &stored, log, version)) {
+            if let Ok(Err(why)) = change.as_mut().map(|command| parameters::complete(command, &stored, log)) {
                 *change = Err(why);
             }
         }

@@ -5,7 +5,7 @@ use understudy_core::{AdminCommand, is_internal_component};
 use understudy_definitions::links::{self, Reach};
 use understudy_link_plan::value_of;
 use understudy_proto as wire;
-use understudy_record::{LogId, ParameterSpec, Quota, ShortStr};
+use understudy_record::{LogId, ParameterSpec, ShortStr};
 
 /// A placeholder owner, which marks a change that resumes a parameter's links. [`complete`] replaces it.
 pub(super) const RESUME: LogId = LogId(1);
@@ -19,7 +19,6 @@ pub(super) fn complete(
     command: &mut AdminCommand,
     stored: &[(ShortStr, ParameterSpec)],
     log: LogId,
-    group_version: Option<u32>,
 ) -> Result<(), String> {
     let AdminCommand::SetParameter { vhost, parameter } = command else { return Ok(()) };
     if is_internal_component(&parameter.component) {
@@ -31,7 +30,7 @@ pub(super) fn complete(
     if parameter.is_quota() {
         // The core validates it.
         (parameter.owner, parameter.origin) = (log, log);
-        return group_version.map_or(Ok(()), Quota::check_version);
+        return Ok(());
     }
     let mut value: Value = serde_json::from_str(&parameter.value).map_err(|_| "the value is not JSON")?;
     let is_same = |of: &ShortStr, it: &ParameterSpec| {

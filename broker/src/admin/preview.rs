@@ -64,10 +64,10 @@ impl LocalNode {
         for vhost in changes.iter().flatten().filter_map(of_policy).collect::<BTreeSet<ShortStr>>() {
             self.add_backlogs(vhost, &mut backlogs).await.map_err(unavailable)?;
         }
-        let read = |core: &Core| (core.cluster_version(), core.parameters(), spread_vhosts(core));
-        let (version, parameters, spread) = self.inspect(read).await.map_err(unavailable)?;
+        let read = |core: &Core| (core.parameters(), spread_vhosts(core));
+        let (parameters, spread) = self.inspect(read).await.map_err(unavailable)?;
         let run = move || {
-            let mut scratch: Scratch = Scratch::new(version, spread);
+            let mut scratch: Scratch = Scratch::new(spread);
             let parameters =
                 parameters.into_iter().map(|(vhost, parameter)| AdminCommand::SetParameter { vhost, parameter });
             for command in existing.into_iter().flat_map(convert::command).chain(parameters) {
@@ -122,9 +122,8 @@ impl LocalNode {
 }
 
 impl Scratch {
-    fn new(cluster_version: u32, spread: BTreeSet<ShortStr>) -> Self {
+    fn new(spread: BTreeSet<ShortStr>) -> Self {
         let mut core: Core = Core::new(0);
-        core.set_cluster_version(cluster_version);
         core.promote(&mut Outputs::default());
         if !spread.is_empty() {
             // The core does not read the group's state.

@@ -16,15 +16,12 @@ use understudy_protocol::extension::EXTENSIONS_CAPABILITY;
 use understudy_protocol::pull::LINK_RECEIPTS_CAPABILITY;
 use understudy_protocol::sasl::SESSION_LOGIN_CAPABILITY;
 use understudy_protocol::{FieldTable, FieldValue};
-use understudy_record::version::ClusterVersion;
 use understudy_record::{LogId, ReplicaName};
 
 use super::socket::{part, write_all_of};
 use crate::config::{BackupConnections, Config};
 use crate::group::View;
 use crate::peers::AddressBook;
-
-const SESSIONS_SINCE: ClusterVersion = ClusterVersion(4);
 
 /// This many watchers are allowed even if `--max-connections` is lower. Each costs a socket and a task.
 const MIN_WATCHERS: usize = 1024;
@@ -48,7 +45,6 @@ struct Snapshot {
     epoch: u64,
     primary: Option<ReplicaName>,
     accepts_clients: bool,
-    sessions: bool,
     replicas: Vec<ReplicaName>,
     /// The replicas' IP addresses, where known.
     ips: Vec<IpAddr>,
@@ -162,7 +158,6 @@ impl Discovery {
             epoch: status.epoch.0,
             primary,
             accepts_clients: is_here || (is_elsewhere && self.config.backup_connections == BackupConnections::Relay),
-            sessions: status.cluster_version >= SESSIONS_SINCE,
             ips: replicas.iter().filter_map(|replica| self.addresses.ip_of(replica)).collect(),
             replicas,
             group: self.group.borrow().clone(),
@@ -175,10 +170,10 @@ impl Discovery {
         let capabilities = self.properties.get("capabilities").and_then(FieldValue::as_table).cloned();
         let capabilities = capabilities
             .unwrap_or_default()
-            .with(SESSIONS_CAPABILITY, snapshot.sessions)
+            .with(SESSIONS_CAPABILITY, true)
             .with(SESSION_LOGIN_CAPABILITY, true)
             .with(EXTENSIONS_CAPABILITY, true)
-            .with(LINK_RECEIPTS_CAPABILITY, snapshot.sessions)
+            .with(LINK_RECEIPTS_CAPABILITY, true)
             .with(NUMBERED_DECLARATIONS_CAPABILITY, true);
         let mut server_properties = (self.properties.clone())
             .with("capabilities", FieldValue::Table(capabilities))
@@ -202,7 +197,7 @@ impl Discovery {
             epoch: snapshot.epoch,
             primary: snapshot.primary.as_ref().map(ToString::to_string),
             accepts_clients: snapshot.accepts_clients,
-            sessions: snapshot.sessions,
+            sessions: true,
             host: known_hosts.of(name, tls),
             known_hosts: hosts.into_iter().chain(by_ip).collect(),
             server_properties,

@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn a_relay_preserves_the_address_and_tls_identity() {
         let address: SocketAddr = ([10, 0, 0, 7], 4711).into();
-        let tunnel = || crate::tunnel::Tunnel::new(true).0.handle();
+        let tunnel = || crate::tunnel::Tunnel::new().0.handle();
         for peer in
             [Peer::plain(address), Peer::encrypted(address, None), Peer::encrypted(address, Some("orders".into()))]
         {

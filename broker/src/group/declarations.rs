@@ -46,10 +46,8 @@ impl Group {
             return Ok(outcomes);
         } else {
             let vhosts = || changes.iter().filter_map(declared_in);
-            if commands.iter().any(AdminCommand::declares_temporary)
-                && let Some(refusal) = self.board.await_check(Coordinator::check_releases).await?
-            {
-                return Err(Status::unavailable(refusal));
+            if commands.iter().any(AdminCommand::declares_temporary) {
+                self.board.await_check(Coordinator::check_contacts).await?;
             }
             // A set that is failing over is back within the timeout.
             let (_lock, mark) = self.lock_when(|it, _, state| it.begin_declarations(state, vhosts())).await?;

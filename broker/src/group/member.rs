@@ -18,7 +18,7 @@ impl Group {
     pub(super) async fn receive(
         &self,
         catalog: Arc<Catalog>,
-        directions: Option<Directions>,
+        directions: Directions,
     ) -> Result<Option<wire::SetConfiguration>, Status> {
         let _lock = self.lock_catalog().await;
         self.node.await_earlier_changes().await?;

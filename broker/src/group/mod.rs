@@ -49,7 +49,7 @@ pub(crate) use self::transfer::TransferService;
 pub(crate) use self::view::View;
 use crate::admin::LocalNode;
 use crate::handle::RequestError;
-use crate::peers::{OlderBackups, Tls};
+use crate::peers::Tls;
 
 /// Exists in every broker, and is inert without `--group-set`.
 pub(crate) struct Group {
@@ -68,7 +68,6 @@ pub(crate) struct Group {
     applied: watch::Sender<Arc<Applied>>,
     board: Board,
     link_hold: LinkHold,
-    older_backups: OlderBackups,
     /// Set once the log is open.
     log: OnceLock<LogReader>,
 }
@@ -94,7 +93,6 @@ impl Group {
             applied: watch::Sender::default(),
             board: Board::default(),
             link_hold: LinkHold::default(),
-            older_backups: OlderBackups::default(),
             log: OnceLock::new(),
         })
     }
@@ -116,10 +114,6 @@ impl Group {
     /// The certificates of the group port. `None` outside a group.
     pub(crate) fn tls(&self) -> Option<&Tls> {
         self.membership.as_ref().map(|membership| &membership.tls)
-    }
-
-    pub(crate) fn older_backups(&self) -> OlderBackups {
-        self.older_backups.clone()
     }
 
     pub(crate) fn own_set(&self) -> Option<&str> {
@@ -162,8 +156,7 @@ impl Group {
         read: impl FnOnce(&Core, &Local) -> T + Send + 'static,
     ) -> Result<(Local, T), Status> {
         let read = |core: &Core, tenure| Local::read(core, tenure).map(|local| (read(core, &local), local));
-        let (value, mut local) = self.inspect(read).await?.map_err(Status::aborted)?;
-        local.has_older_backup = self.older_backups.exist();
+        let (value, local) = self.inspect(read).await?.map_err(Status::aborted)?;
         Ok((local, value))
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::mem::take;
 
 use futures::future::join_all;
-use tonic::{Code, Response, Status};
+use tonic::Status;
 use understudy_core::PolicyChangeCost;
 use understudy_group::{Role, SetState};
 use understudy_proto::admin_change::Change;
@@ -62,7 +62,7 @@ impl Group {
         Ok(outcomes)
     }
 
-    /// Asks the sets that may have the virtual host's queues. A set that runs 0.1.1 never objects.
+    /// Asks the sets that may have the virtual host's queues.
     async fn objection(&self, caller: &Caller, vhost: &str, change: &AdminChange) -> Result<Option<String>, Status> {
         let Some(state) = self.state().await? else { return Ok(None) };
         let role = self.roles(&[vhost]).await?.pop().flatten();
@@ -81,12 +81,7 @@ impl Group {
     async fn ask_set(&self, set: &str, caller: &Caller, change: &AdminChange) -> Vec<String> {
         let (user, changes) = (caller.user.clone(), vec![change.clone()]);
         let ask = |mut client: CatalogClient<_>, to| async move {
-            match client.check_policies(wire::SetChanges { to, user, changes, for_catalog: false }).await {
-                Err(status) if status.code() == Code::Unimplemented => {
-                    Ok(Response::new(wire::PolicyRefusals::default()))
-                }
-                answer => answer,
-            }
+            client.check_policies(wire::SetChanges { to, user, changes, for_catalog: false }).await
         };
         match tokio::time::timeout(SETTLE_TIMEOUT, self.call_catalog(set, ask)).await {
             Ok(Ok(answer)) => answer.refusals,

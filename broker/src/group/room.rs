@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 use understudy_core::{Core, Holding};
 use understudy_node::Usage;
 use understudy_proto as wire;
@@ -27,8 +27,7 @@ impl TransferOffers for OfferService {
         if group.own_set() != Some(&to) {
             return Err(Status::failed_precondition(format!("this broker is not in set {to:?}")));
         }
-        let (holdings, shares_bodies): (Vec<Holding>, bool) =
-            group.node.inspect(|core| (core.holdings(), core.shares_moved_bodies())).await?;
+        let holdings: Vec<Holding> = group.node.inspect(Core::holdings).await?;
         // An attempt replaces the copy of an earlier one.
         let live: u64 = holdings.iter().filter(|it| *it.name.as_bytes() != vhost).map(|it| it.bytes).sum();
         let dead: u64 = group.log.get().map_or(0, |log| log.stored_bytes().saturating_sub(live));
@@ -37,7 +36,7 @@ impl TransferOffers for OfferService {
             0 if disk_free == 0 => u64::MAX, // the volume cannot be measured
             _ => disk_free.saturating_add(dead).saturating_sub(disk_free_watermark),
         };
-        Ok(Response::new(wire::TransferOffer { available_bytes, shares_bodies }))
+        Ok(Response::new(wire::TransferOffer { available_bytes, shares_bodies: true }))
     }
 }
 
@@ -48,23 +47,16 @@ impl Group {
         self.compare(vhost, to, offer).await.ok()?
     }
 
-    /// For an attempt. Returns whether the target shares bodies.
-    pub(super) async fn check_room(&self, vhost: &ShortStr, to: &str) -> Result<bool, String> {
+    /// For an attempt.
+    pub(super) async fn check_room(&self, vhost: &ShortStr, to: &str) -> Result<(), String> {
         let failed = |status: Status| status.message().to_owned();
         let offer: wire::TransferOffer = self.offer_of(to, vhost).await.map_err(failed)?;
-        self.compare(vhost, to, offer).await.map_err(failed)?.map_or(Ok(offer.shares_bodies), Err)
+        self.compare(vhost, to, offer).await.map_err(failed)?.map_or(Ok(()), Err)
     }
 
     async fn offer_of(&self, to: &str, vhost: &ShortStr) -> Result<wire::TransferOffer, Status> {
         let request = wire::TransferOfferRequest { vhost: vhost.as_bytes().to_vec().into(), to: to.to_owned() };
-        let ask = |channel| async {
-            match TransferOffersClient::new(channel).ask(request).await {
-                Err(status) if status.code() == Code::Unimplemented => {
-                    Ok(wire::TransferOffer { available_bytes: u64::MAX, shares_bodies: false })
-                }
-                offer => offer.map(Response::into_inner),
-            }
-        };
+        let ask = |channel| async { TransferOffersClient::new(channel).ask(request).await.map(Response::into_inner) };
         self.call(to, ask).await
     }
 
@@ -72,7 +64,7 @@ impl Group {
         let (holdings, available): (Vec<Holding>, u64) =
             (self.node.inspect(Core::holdings).await?, offer.available_bytes);
         let mut needed: u64 = holdings.iter().find(|it| it.name == *vhost).map_or(0, |it| it.bytes);
-        if needed > available && offer.shares_bodies {
+        if needed > available {
             needed = self.node.distinct_bytes(vhost).await?;
         }
         Ok((needed > available).then(|| {

@@ -11,7 +11,7 @@ use understudy_proto::placement_change::Action;
 use understudy_proto::spread_commands_server::SpreadCommands;
 
 use super::Group;
-use super::wire::{read_catalog, read_optional, to_json};
+use super::wire::{from_json, read_catalog, to_json};
 use crate::admin::Caller;
 
 pub(crate) struct CatalogService(pub(crate) Arc<Group>);
@@ -26,12 +26,12 @@ impl Catalog for CatalogService {
     async fn sync(&self, request: Request<wire::CatalogSync>) -> Result<Response<wire::CatalogSyncReply>, Status> {
         let wire::CatalogSync { to, catalog, directions } = request.into_inner();
         self.admit(to.as_ref()).await?;
-        let directions: Option<Directions> = read_optional(&directions).map_err(Status::invalid_argument)?;
+        let directions: Directions = from_json(&directions).map_err(Status::invalid_argument)?;
         let description = match catalog.map(read_catalog).transpose().map_err(Status::invalid_argument)? {
             Some(catalog) => self.0.receive(Arc::new(catalog), directions.clone()).await?,
             None => None,
         };
-        let (report, standing, copy) = self.0.report(&self.0.applied(), &directions.unwrap_or_default()).await?;
+        let (report, standing, copy) = self.0.report(&self.0.applied(), &directions).await?;
         let (report, standing) = (to_json(&report), to_json(&standing));
         Ok(Response::new(wire::CatalogSyncReply { report, configuration: copy.or(description), standing }))
     }

@@ -1,8 +1,8 @@
 //! Clients' commands in spread virtual hosts that are more than a lasting declaration: temporary objects, removals and purges
 //! (rule 15). A client's set asks the first set, and for counts and purges every set.
 
-use tonic::{Code, Status};
-use understudy_core::{AdminRequest, MESSAGES_PER_SLICE, SpreadObject};
+use tonic::Status;
+use understudy_core::{AdminCommand, MESSAGES_PER_SLICE, SpreadObject};
 use understudy_group::{Coordinator, SetState};
 use understudy_proto::spread_commands_client::SpreadCommandsClient;
 use understudy_proto::spread_request::Action;
@@ -28,10 +28,8 @@ impl Group {
         }
         let to = Some(SetAddress { group_id: view.id.clone(), set: set.to_owned() });
         let call = |channel| async move {
-            match SpreadCommandsClient::new(channel).run(SpreadRequest { to, action: Some(action) }).await {
-                Err(status) if status.code() == Code::Unimplemented => Ok(reply(Some(Coordinator::outdated(set)))),
-                outcome => outcome.map(tonic::Response::into_inner),
-            }
+            let request = SpreadRequest { to, action: Some(action) };
+            SpreadCommandsClient::new(channel).run(request).await.map(tonic::Response::into_inner)
         };
         self.call(set, call).await.map_err(|status| status.message().to_owned())
     }
@@ -57,9 +55,7 @@ impl Group {
         let command = command_from_wire(change).map_err(Status::invalid_argument)?;
         let object =
             SpreadObject::declared_by(&command).ok_or_else(|| Status::invalid_argument("not a declaration"))?;
-        if let Some(refusal) = self.board.await_check(Coordinator::check_releases).await? {
-            return Ok(Some(refusal));
-        }
+        self.board.await_check(Coordinator::check_contacts).await?;
         let vhost = object.vhost().to_text();
         let (lock, mark) =
             self.lock_when(|it, _, state| it.begin_declarations(state, std::iter::once(&*vhost))).await?;
@@ -97,7 +93,7 @@ impl Group {
     }
 
     async fn read_fragment(&self, queue: SpreadObject, purges: bool) -> Result<SpreadReply, Status> {
-        let purge = AdminRequest::PurgeFragment(queue.clone());
+        let purge = AdminCommand::PurgeFragment(queue.clone());
         let counts = self.node.inspect(move |core| core.fragment_counts(&queue)).await?.unwrap_or_default();
         let (messages, consumers, unconsumed) = (counts.ready, counts.consumers, counts.is_unconsumed);
         if purges {

@@ -6,15 +6,14 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tonic::{Request, Response, Status};
 use understudy_core::{
-    Core, MovePhase, MoveStatus, OutgoingTransfer, SHOVEL_RUN, TransferAnswer, TransferRecord, TransferRequest,
-    TransferStep,
+    Core, MovePhase, MoveStatus, OutgoingTransfer, TransferAnswer, TransferRecord, TransferRequest, TransferStep,
 };
 use understudy_journal::LogReader;
 use understudy_node::{ControlEvent, TransferReader};
 use understudy_proto::transfers_client::TransfersClient;
 use understudy_proto::transfers_server::{Transfers, TransfersServer};
 use understudy_proto::{self as wire, TransferKind};
-use understudy_record::{Admin, Body, Index, MAX_BODY_BYTES, MAX_META_BYTES, QueueId, Record, ShortStr};
+use understudy_record::{Body, Index, MAX_BODY_BYTES, MAX_META_BYTES, QueueId, Record, ShortStr};
 
 use super::Group;
 use super::link_hold::Held;
@@ -118,7 +117,7 @@ struct Failure {
 /// Sends steps until the move is complete or cancelled, or one fails.
 async fn run_attempt(group: &Group, log: &LogReader) -> Result<(), Failure> {
     let (mut answer, mut phase): (Option<TransferAnswer>, _) = (None, MovePhase::Copying);
-    let (mut shares_bodies, mut held_links): (bool, Option<Held<'_>>) = (false, None);
+    let mut held_links: Option<Held<'_>> = None;
     loop {
         if held_links.is_none()
             && let Some(vhost) = group.node.core().inspect(Core::vhost_about_to_pause).await.flatten()
@@ -144,10 +143,10 @@ async fn run_attempt(group: &Group, log: &LogReader) -> Result<(), Failure> {
             _ => {}
         }
         let begun: Option<ShortStr> = (outgoing.step == TransferStep::Begin).then(|| outgoing.vhost.clone());
-        let mut outcome = send_step(group, log, outgoing, &to, shares_bodies).await;
+        let mut outcome = send_step(group, log, outgoing, &to).await;
         // Not before, because beginning deletes the copy of an earlier attempt.
         if let Some(vhost) = begun.filter(|_| outcome.is_ok()) {
-            outcome = group.check_room(&vhost, &to).await.map(|shares| shares_bodies = shares);
+            outcome = group.check_room(&vhost, &to).await;
         }
         if phase == MovePhase::Sealed && outcome.is_ok() {
             tracing::info!(?vhost, ?to, "moved a virtual host");
@@ -156,21 +155,13 @@ async fn run_attempt(group: &Group, log: &LogReader) -> Result<(), Failure> {
     }
 }
 
-async fn send_step(
-    group: &Group,
-    log: &LogReader,
-    outgoing: OutgoingTransfer,
-    to: &str,
-    shares_bodies: bool,
-) -> Result<(), String> {
+async fn send_step(group: &Group, log: &LogReader, outgoing: OutgoingTransfer, to: &str) -> Result<(), String> {
     let from = group.own_set().and_then(|name| ShortStr::try_from(name).ok());
-    let mut step = TransferReader::new(outgoing, from.ok_or("this broker runs without --group-set")?)
-        .sharing_bodies(shares_bodies);
+    let mut step = TransferReader::new(outgoing, from.ok_or("this broker runs without --group-set")?);
     loop {
         let (mut reader, target) = (log.clone(), to.to_owned());
         let read = move || {
-            let request =
-                step.next_request(&mut reader).map(|request| request.map(|it| to_wire(it, target, shares_bodies)));
+            let request = step.next_request(&mut reader).map(|request| request.map(|it| to_wire(it, target)));
             (step, request)
         };
         let (rest, request) = tokio::task::spawn_blocking(read).await.map_err(|error| error.to_string())?;
@@ -218,12 +209,7 @@ impl Transfers for TransferService {
     }
 }
 
-/// `takes_runs`: the target has cluster version 6. An earlier one would refuse a shovel's run.
-fn to_wire(
-    TransferRequest { vhost, from, generation, step }: TransferRequest,
-    to: String,
-    takes_runs: bool,
-) -> wire::TransferRequest {
+fn to_wire(TransferRequest { vhost, from, generation, step }: TransferRequest, to: String) -> wire::TransferRequest {
     let (vhost, from) = (vhost.as_bytes().to_vec().into(), from.to_text().into_owned());
     let mut request = wire::TransferRequest { vhost, from, to, generation, ..Default::default() };
     let mut arena = BytesMut::new();
@@ -239,8 +225,7 @@ fn to_wire(
     let kind = match step {
         TransferStep::Begin => TransferKind::Begin,
         TransferStep::Records(records) => {
-            request.records =
-                records.into_iter().filter(|it| takes_runs || !is_shovel_run(&it.record)).map(encode).collect();
+            request.records = records.into_iter().map(encode).collect();
             TransferKind::Records
         }
         TransferStep::Finish(counts) => {
@@ -254,10 +239,6 @@ fn to_wire(
     };
     request.set_kind(kind);
     request
-}
-
-fn is_shovel_run(record: &Record) -> bool {
-    matches!(record, Record::Admin(Admin::Parameter { parameter, .. }) if parameter.component.as_bytes() == SHOVEL_RUN.as_bytes())
 }
 
 fn from_wire(request: wire::TransferRequest) -> Result<TransferRequest, Status> {

@@ -32,13 +32,15 @@ pub(super) fn catalog_message(catalog: &Catalog, configuration: wire::SetConfigu
 }
 
 pub(super) fn read_reply(sent: wire::CatalogSyncReply) -> Result<Reply, String> {
-    let report = serde_json::from_str(&sent.report).map_err(|error| error.to_string())?;
-    Ok(Reply::new(report, read_optional(&sent.standing)?, sent.configuration.map(read_configuration).transpose()?))
+    Ok(Reply::new(
+        from_json(&sent.report)?,
+        Some(from_json(&sent.standing)?),
+        sent.configuration.map(read_configuration).transpose()?,
+    ))
 }
 
-/// `None` for the empty text of a field that the sender does not know.
-pub(super) fn read_optional<T: serde::de::DeserializeOwned>(json: &str) -> Result<Option<T>, String> {
-    (!json.is_empty()).then(|| serde_json::from_str(json)).transpose().map_err(|error| error.to_string())
+pub(super) fn from_json<T: serde::de::DeserializeOwned>(json: &str) -> Result<T, String> {
+    serde_json::from_str(json).map_err(|error| error.to_string())
 }
 
 pub(super) fn read_catalog(sent: wire::GroupCatalog) -> Result<Catalog, String> {
@@ -55,9 +57,6 @@ pub(super) fn read_configuration(sent: wire::SetConfiguration) -> Result<Configu
     let commands =
         sent.changes.into_iter().map(command_from_wire).chain(sent.parameters.into_iter().map(read_parameter));
     let commands: Vec<AdminCommand> = commands.collect::<Result<_, _>>()?;
-    if commands.iter().any(AdminCommand::resolves_branch) {
-        return Err("a configuration cannot decide an XA branch".to_owned());
-    }
     Ok(Configuration::new(commands, sent.open_guest))
 }
 
@@ -130,24 +129,4 @@ pub(super) fn changes(all: wire::Definitions) -> impl Iterator<Item = Change> {
         .chain(all.exchanges.into_iter().map(Change::DeclareExchange))
         .chain(all.queues.into_iter().map(Change::DeclareQueue))
         .chain(all.bindings.into_iter().map(Change::Bind))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_configuration_cannot_decide_a_branch() {
-        let [vhost, component, name, value] =
-            ["/", "understudy.resolve-branch", "anna", "commit 1:01:"].map(str::to_owned);
-        let change = wire::Parameter { vhost, component, name, value, resume: false };
-        let wire::Parameter { vhost, component, name, value, .. } = change.clone();
-        let parameters =
-            vec![wire::SetParameter { vhost, component, name, value, origin: LogId(7).to_string(), stopped: false }];
-        let changes = vec![wire::AdminChange { change: Some(Change::SetParameter(change)) }];
-        for (changes, parameters) in [(changes, Vec::new()), (Vec::new(), parameters)] {
-            let refusal = read_configuration(wire::SetConfiguration { changes, parameters, open_guest: false }).err();
-            assert_eq!(refusal.as_deref(), Some("a configuration cannot decide an XA branch"));
-        }
-    }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use tokio::task::JoinHandle;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 use understudy_core::Core;
 use understudy_link::{Backlog, Reading, Rounds};
 use understudy_proto::fragment_backlogs_client::FragmentBacklogsClient;
@@ -115,16 +115,11 @@ impl Survey {
     }
 }
 
-/// The list is empty if the set is down or runs an older release.
+/// The list is empty if the set is down.
 async fn ask(host: Arc<Host>, set: ShortStr, request: ReadBacklogsRequest) -> (ShortStr, Vec<FragmentBacklog>) {
     let name = set.to_text().into_owned();
     let call = host.group.call(&name, |channel| async move {
-        match FragmentBacklogsClient::new(channel).read(request).await {
-            Ok(reply) => Ok(reply.into_inner().backlogs),
-            // An error would close the connection to that set.
-            Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),
-            Err(status) => Err(status),
-        }
+        FragmentBacklogsClient::new(channel).read(request).await.map(|reply| reply.into_inner().backlogs)
     });
     (set, tokio::time::timeout(TIMEOUT, call).await.ok().and_then(Result::ok).unwrap_or_default())
 }

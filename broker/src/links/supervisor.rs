@@ -12,7 +12,7 @@ use understudy_core::{AdminCommand, Core};
 use understudy_definitions::links::{SHOVEL, Uri};
 use understudy_link::RequestFailure;
 use understudy_management::{LinkId, LinkKind, LinkReport};
-use understudy_node::{ClientRoute, ControlEvent, ControlRequest, Event};
+use understudy_node::{ClientRoute, ControlEvent, Event};
 use understudy_proto as wire;
 use understudy_protocol::exchange;
 use understudy_record::{LogId, ParameterSpec, ShortStr};
@@ -174,8 +174,8 @@ impl Links {
                 wanted = plan(&self.host.core, self.host.core.shared().log_id()?, &wanted).await?;
                 wanted.warnings.drain(..).for_each(|warning| tracing::warn!("{warning}"));
                 (planned_for, plan_after) = (current, Instant::now() + began.elapsed() * PLANNING_PAUSE);
-                let ends: ControlRequest = ControlRequest::SetLinkEnds(wanted.local_ends());
-                self.host.core.send(Event::Control(ends.into())).await.ok()?;
+                let ends: ControlEvent = ControlEvent::SetLinkEnds(wanted.local_ends());
+                self.host.core.send(Event::Control(ends)).await.ok()?;
                 self.await_commit().await?;
                 self.change_records(std::mem::take(&mut wanted.record_changes)).await?;
             }

@@ -130,9 +130,6 @@ pub(super) async fn call(
 ) -> Result<Response, Failure> {
     let failure = |status: tonic::Status| match status.code() {
         Code::FailedPrecondition => Failure::NotSent(status.message().to_owned()),
-        Code::Unimplemented => Failure::Final(ApiError::unavailable(
-            "the primary runs a release without the management API; finish the upgrade",
-        )),
         Code::InvalidArgument => Failure::Final(ApiError::bad_request(status.message())),
         _ => Failure::Unanswered,
     };

@@ -10,7 +10,7 @@ use http::StatusCode;
 use rustix::process::{Resource, getrlimit};
 use serde_json::Value;
 use tonic::{Code, Request, Status};
-use understudy_core::{Account, AdminRequest, DefinitionSelection};
+use understudy_core::{Account, AdminCommand, DefinitionSelection};
 use understudy_group::GroupStatus;
 use understudy_management::{
     ApiError, Client, GroupChange, GroupOutcome, GroupResolution, Host, LinkId, LinkReport, Listener, NodeReport,
@@ -103,12 +103,7 @@ impl Host for Process {
         self.auth.people()
     }
 
-    async fn administer(&self, changes: Vec<wire::AdminChange>) -> Result<Vec<wire::AdminOutcome>, ApiError> {
-        let reply = self.control.administer(Request::new(wire::AdministerRequest { changes })).await;
-        Ok(reply.map_err(unavailable)?.into_inner().outcomes)
-    }
-
-    async fn administer_for(
+    async fn administer(
         &self,
         user: &str,
         client: Option<SocketAddr>,
@@ -117,15 +112,15 @@ impl Host for Process {
         self.control.group.administer_for(&Caller { user: user.to_owned(), client }, changes).await.map_err(unavailable)
     }
 
-    async fn apply_request(
+    async fn apply_locally(
         &self,
         user: &str,
         client: Option<SocketAddr>,
-        request: AdminRequest,
+        command: AdminCommand,
     ) -> Result<(), ApiError> {
         let (node, caller): (LocalNode, Caller) =
             (LocalNode::new(self.control.core.clone()), Caller { user: user.to_owned(), client });
-        let refusal: Option<String> = node.apply_locally(caller, request).await.map_err(unavailable)?;
+        let refusal: Option<String> = node.apply_locally(caller, command).await.map_err(unavailable)?;
         refusal.map_or(Ok(()), |reason| Err(ApiError::bad_request(reason)))
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 use understudy_management::StatisticsPull;
 use understudy_node::{NodeStatus, RoleStatus};
 use understudy_proto::StatisticsDocument;
@@ -81,17 +81,11 @@ impl Management {
         while self.follows(primary) {
             let request: StatisticsDocument = StatisticsDocument { json: pull.request().into() };
             let mut pause: Duration = PULL_INTERVAL;
-            match timeout(PULL_TIMEOUT, client.pull(request)).await.ok()? {
-                Ok(reply) => {
-                    if pull.accept(&reply.get_ref().json) {
-                        pause = BATCH_PAUSE;
-                    } else if !std::mem::replace(&mut is_complete, true) {
-                        tracing::info!(primary = %primary.name, "copied the primary's statistics");
-                    }
-                }
-                // An earlier release. Keeping the connection avoids a handshake every second.
-                Err(status) if status.code() == Code::Unimplemented => {}
-                Err(_) => return None,
+            let reply = timeout(PULL_TIMEOUT, client.pull(request)).await.ok()?.ok()?;
+            if pull.accept(&reply.get_ref().json) {
+                pause = BATCH_PAUSE;
+            } else if !std::mem::replace(&mut is_complete, true) {
+                tracing::info!(primary = %primary.name, "copied the primary's statistics");
             }
             sleep(pause).await;
         }

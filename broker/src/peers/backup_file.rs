@@ -237,12 +237,7 @@ impl Download {
                 self.send(ToPrimary::Acknowledge(ack, Alarms::default()));
             }
             BackupOutput::CaughtUp(floor) => self.send(ToPrimary::CaughtUp(floor)),
-            BackupOutput::Fetch { epoch, sync_id, queue, from } => {
-                self.send(ToPrimary::Fetch { epoch, sync_id, queue, from })
-            }
-            BackupOutput::FetchBatch { epoch, sync_id, queues } => {
-                self.send(ToPrimary::FetchBatch { epoch, sync_id, queues })
-            }
+            BackupOutput::Fetch { epoch, sync_id, queues } => self.send(ToPrimary::Fetch { epoch, sync_id, queues }),
             _ => {}
         }
     }

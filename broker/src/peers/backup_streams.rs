@@ -1,4 +1,4 @@
-//! The primary's end of a backup's replication stream. A backup of 0.1.1 or earlier uses gRPC, and any later one packets.
+//! The primary's end of a backup's replication stream.
 
 use std::time::Duration;
 

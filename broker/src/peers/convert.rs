@@ -122,7 +122,7 @@ pub(super) fn to_primary_to_wire(
         ToPrimary::Leaving(reason, inconsistent_at) => {
             Message::Leaving(wire::Leaving { reason, inconsistent_at: inconsistent_at.map_or(0, |at| at.0) })
         }
-        ToPrimary::Fetch { .. } | ToPrimary::FetchBatch { .. } => {
+        ToPrimary::Fetch { .. } => {
             panic!("a fetch is a call of its own, not a word on the stream")
         }
     };

@@ -145,9 +145,8 @@ impl Dialer {
     }
 
     async fn attempt_stream(&self, name: &ReplicaName, address: SocketAddr) -> Result<(Transport, SocketAddr), String> {
-        let Some(mut stream) = self.tls.connect_packets(address).await.map_err(|error| describe(&error))? else {
-            return Ok((Transport::Grpc(self.attempt(name, address).await?.channel), address));
-        };
+        let stream = self.tls.connect_packets(address).await.map_err(|error| describe(&error))?;
+        let mut stream = stream.ok_or("the broker is fenced, or its release does not support this cluster")?;
         let status = stream.receive_control().await.map_err(|error| describe(&error))?;
         check_identity(&status, &self.cluster, &self.namespace, name)?;
         Ok((Transport::Packets(Box::new(stream)), address))

@@ -41,7 +41,7 @@ impl Donors {
     /// Returns the same chunks as `Backlogs.FetchQueues`.
     ///
     /// # Errors
-    /// If the primary refuses the request. A 0.1.0 primary answers `Unimplemented`.
+    /// If the primary refuses the request.
     pub(super) async fn fetch(
         &self,
         route: &Route,

@@ -16,26 +16,23 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tonic::{Code, Status};
+use tonic::Status;
 use understudy_net::memory::{Direction, Share, Tenant};
 use understudy_net::socket::part;
 use understudy_node::ClientRoute;
 use understudy_proto as wire;
-use understudy_proto::relays_client::RelaysClient;
-use understudy_proto::replica_client::ReplicaClient;
 use understudy_proto::tunnels_client::TunnelsClient;
 use understudy_record::ReplicaName;
 use understudy_sockets::SocketAccount;
 
-use super::MAX_MESSAGE_BYTES;
 use super::relay_pool::{RelayPool, RelaySlot};
 use super::tls::RELAY_WINDOW_BYTES;
-use crate::tunnel::{self, MIN_WINDOW_BYTES, SEGMENT_BYTES, Tunnel};
+use crate::tunnel::{MIN_WINDOW_BYTES, SEGMENT_BYTES, Tunnel};
 
 /// The window for a client's output holds this many times what last arrived.
 const WINDOW_FACTOR: usize = 16;
 
-/// How long the primary may take to read a disconnected client's remaining data, and then to answer `EndRelay`.
+/// How long the primary may take to read a disconnected client's remaining data.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The primary to which a client is proxied, and the timeouts.
@@ -100,7 +97,7 @@ pub(crate) async fn relay<S: AsyncRead + AsyncWrite + Send + Unpin>(
         }
     }
     drop(tunnel);
-    tokio::spawn(end_unless_drained(slot, id, call));
+    tokio::spawn(tokio::time::timeout(DRAIN_TIMEOUT, call));
     part(&mut reading, &mut writing).await;
     Ok(())
 }
@@ -139,20 +136,6 @@ async fn copy_output(tunnel: &Tunnel, client: &mut (impl AsyncWrite + Unpin), mu
         let wanted: usize = (data.len() * WINDOW_FACTOR).clamp(MIN_WINDOW_BYTES, RELAY_WINDOW_BYTES as usize);
         let has_room: bool = share.try_reserve((wanted.max(tunnel.window_bytes()) - MIN_WINDOW_BYTES) * 3 / 2);
         tunnel.offer(if has_room { wanted } else { MIN_WINDOW_BYTES });
-    }
-}
-
-/// Ends the call of a disconnected client whose data a 0.2.0 primary does not read. Otherwise a blocked publisher would
-/// keep its connection and deliveries until publishers are unblocked. A 0.1.0 primary does not support the request.
-async fn end_unless_drained(slot: Arc<RelaySlot>, id: u64, mut call: impl Future<Output = ()> + Unpin) {
-    if tokio::time::timeout(DRAIN_TIMEOUT, &mut call).await.is_err() {
-        let end = async {
-            // Keep reading: the primary cannot finish its response while the window is full.
-            if RelaysClient::new(slot.channel()).end_relay(wire::EndRelayRequest { id }).await.is_ok() {
-                call.await;
-            }
-        };
-        _ = tokio::time::timeout(DRAIN_TIMEOUT, Box::pin(end)).await;
     }
 }
 
@@ -196,27 +179,15 @@ type Opened = (Arc<RelaySlot>, Tunnel, BoxStream<'static, Result<wire::TunnelSeg
 /// start again behind all the others.
 async fn open(pool: &RelayPool, name: &ReplicaName, address: &str, first: wire::RelayBytes) -> Result<Opened, String> {
     let slot = Arc::new(pool.slot(name, address).await?);
-    let opened = match call(&slot, first.clone(), true).await {
-        Err(status) if status.code() == Code::Unimplemented => call(&slot, first, false).await,
-        opened => opened,
-    };
-    opened.inspect_err(|_| slot.retire()).map_err(|status| status.message().to_owned())
-}
-
-async fn call(slot: &Arc<RelaySlot>, client: wire::RelayBytes, has_credit: bool) -> Result<Opened, Status> {
-    let (tunnel, segments) = Tunnel::new(has_credit);
-    let first = wire::TunnelSegment { client: Some(client), ..wire::TunnelSegment::default() };
+    let (tunnel, segments) = Tunnel::new();
+    let first = wire::TunnelSegment { client: Some(first), ..wire::TunnelSegment::default() };
     // The request holds the slot: a blocked client's data occupies the connection's window even after it has gone.
     let held: Arc<RelaySlot> = slot.clone();
     let request = tokio_stream::once(first).chain(segments.map(move |segment| {
         let _held = &held;
         segment
     }));
-    let answer = if has_credit {
-        TunnelsClient::new(slot.channel()).tunnel(request).await?.into_inner().boxed()
-    } else {
-        let mut replica = ReplicaClient::new(slot.channel()).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        replica.relay(request.map(tunnel::to_relay)).await?.into_inner().map_ok(tunnel::from_relay).boxed()
-    };
-    Ok((slot.clone(), tunnel, answer))
+    let answer = TunnelsClient::new(slot.channel()).tunnel(request).await;
+    let answer = answer.inspect_err(|_| slot.retire()).map_err(|status| status.message().to_owned())?;
+    Ok((slot, tunnel, answer.into_inner().boxed()))
 }

@@ -16,9 +16,6 @@ use super::tls::RELAY_STREAMS;
 /// New clients keep joining a connection attempt, so an attempt that hangs needs its own timeout.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connection, and the number of proxied clients that the primary allows on it.
-type Dialed = Result<(Channel, u32), String>;
-
 pub(crate) struct RelayPool {
     dialer: Dialer,
     links: Mutex<Vec<Weak<Link>>>,
@@ -27,15 +24,15 @@ pub(crate) struct RelayPool {
 /// A shared connection. Each client holds one reference.
 struct Link {
     to: ReplicaName,
-    dial: Shared<BoxFuture<'static, Dialed>>,
-    /// Set once the connection has failed or cannot be shared.
+    dial: Shared<BoxFuture<'static, Result<Channel, String>>>,
+    /// Set once the connection has failed.
     is_retired: AtomicBool,
 }
 
 /// One client's share of a connection.
 pub(super) struct RelaySlot {
     channel: Channel,
-    link: Option<Arc<Link>>,
+    link: Arc<Link>,
 }
 
 impl RelayPool {
@@ -45,35 +42,28 @@ impl RelayPool {
 
     /// Assigns a client to a connection. The caller sets the timeout.
     pub(super) async fn slot(&self, name: &ReplicaName, address: &str) -> Result<RelaySlot, String> {
-        let (link, is_first) = self.join(name, address);
+        let link: Arc<Link> = self.join(name, address);
         let dialed = link.dial.clone().await;
-        let is_shared = dialed.as_ref().is_ok_and(|(_, streams)| *streams >= RELAY_STREAMS);
-        link.is_retired.fetch_or(!is_shared, Ordering::Relaxed);
-        let (channel, _) = dialed?;
-        if is_first || is_shared {
-            return Ok(RelaySlot { channel, link: Some(link) });
-        }
-        // A 0.1.0 primary needs a separate connection for each client.
-        Ok(RelaySlot { channel: Box::pin(self.dialer.connect(name, address)).await?.channel, link: None })
+        link.is_retired.fetch_or(dialed.is_err(), Ordering::Relaxed);
+        Ok(RelaySlot { channel: dialed?, link })
     }
 
-    /// Finds a connection with room, or starts one. Also returns whether it is new.
-    fn join(&self, name: &ReplicaName, address: &str) -> (Arc<Link>, bool) {
+    /// Finds a connection with room, or starts one.
+    fn join(&self, name: &ReplicaName, address: &str) -> Arc<Link> {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         links.retain(|link| link.upgrade().is_some_and(|link| !link.is_retired.load(Ordering::Relaxed)));
         let has_room = |link: &Arc<Link>| link.to == *name && Arc::strong_count(link) <= RELAY_STREAMS as usize;
         if let Some(link) = links.iter().filter_map(Weak::upgrade).find(has_room) {
-            return (link, false);
+            return link;
         }
         let (dialer, to, address) = (self.dialer.clone(), name.clone(), address.to_owned());
         let dial = async move {
             let connection = tokio::time::timeout(DIAL_TIMEOUT, dialer.connect(&to, &address)).await;
-            let connection = connection.map_err(|_| "it does not respond".to_owned())??;
-            Ok((connection.channel, connection.status.relay_streams))
+            Ok(connection.map_err(|_| "it does not respond".to_owned())??.channel)
         };
         let link = Arc::new(Link { to: name.clone(), dial: dial.boxed().shared(), is_retired: false.into() });
         links.push(Arc::downgrade(&link));
-        (link, true)
+        link
     }
 }
 
@@ -84,6 +74,6 @@ impl RelaySlot {
 
     /// Keeps new clients off this connection. It would reconnect to the same IP address without an identity check.
     pub(super) fn retire(&self) {
-        self.link.iter().for_each(|link| link.is_retired.store(true, Ordering::Relaxed));
+        self.link.is_retired.store(true, Ordering::Relaxed);
     }
 }

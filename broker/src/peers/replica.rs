@@ -1,10 +1,10 @@
-//! The `Replica`, `Tunnels` and `Relays` services: backups' replication streams, a snapshot's messages, and proxied clients.
+//! The state of the services for other replicas, and two of those services: `Tunnels` for proxied clients, and `Replica`.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures::{Stream, StreamExt, TryStreamExt};
+use futures::{Stream, StreamExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::{ReceiverStream, UnboundedReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
@@ -12,12 +12,9 @@ use understudy_proto as wire;
 use understudy_record::{Epoch, Frame, Index, QueueId, ReplicaName};
 use understudy_replication::{PrimaryMessage, StreamId, SyncId};
 
-use super::backup_streams::ToBackup;
-use super::relayed::RelayedCalls;
-use super::{AddressBook, Bandwidth, OlderBackups, RelayTarget, convert};
+use super::{AddressBook, Bandwidth, RelayTarget, convert, relayed};
 use crate::handle::CoreHandle;
 use crate::metrics::{Metrics, ReplicationBytes};
-use crate::tunnel;
 use understudy_node::{BacklogReply, BacklogRequest, Event, FollowerEvent};
 
 /// Backlog chunks in flight for one request.
@@ -34,8 +31,6 @@ pub(crate) struct ReplicaService {
     /// A separate budget for observers, so that they do not slow a backup's resync (rule 10).
     observer_catch_ups: Arc<Bandwidth>,
     pub(super) addresses: AddressBook,
-    older_backups: OlderBackups,
-    relayed: RelayedCalls,
     next_stream: Arc<AtomicU64>,
     /// Set on the standby port, whose clients may only read.
     is_read_only: bool,
@@ -49,10 +44,9 @@ impl ReplicaService {
         metrics: Arc<Metrics>,
         catch_ups: Arc<Bandwidth>,
         addresses: AddressBook,
-        older_backups: OlderBackups,
     ) -> Self {
         let observer_catch_ups = Arc::new(catch_ups.separate());
-        let (relayed, next_stream) = (RelayedCalls::default(), Arc::new(AtomicU64::new(1)));
+        let next_stream = Arc::new(AtomicU64::new(1));
         Self {
             cluster,
             core,
@@ -61,8 +55,6 @@ impl ReplicaService {
             catch_ups,
             observer_catch_ups,
             addresses,
-            older_backups,
-            relayed,
             next_stream,
             is_read_only: false,
         }
@@ -95,46 +87,14 @@ impl ReplicaService {
             false => Ok(()),
         }
     }
-
-    /// Returns the call's first message.
-    async fn begin_proxying<T>(&self, incoming: &mut Streaming<T>) -> Result<T, Status> {
-        self.check_member()?;
-        if !self.core.is_serving() {
-            return Err(Status::unavailable("this replica is not serving as the primary"));
-        }
-        incoming
-            .message()
-            .await?
-            .ok_or_else(|| Status::invalid_argument("the proxy stream ended before its first message"))
-    }
 }
 
 pub(super) type Outgoing<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
+/// Only release 0.3.0 calls it. This one fetches with `BacklogRuns`.
 #[tonic::async_trait]
 impl wire::replica_server::Replica for ReplicaService {
-    type FollowStream = Outgoing<wire::PrimaryMessage>;
     type FetchQueueStream = ReceiverStream<Result<wire::BacklogChunk, Status>>;
-    type RelayStream = Outgoing<wire::RelayBytes>;
-
-    async fn follow(
-        &self,
-        request: Request<Streaming<wire::FollowerMessage>>,
-    ) -> Result<Response<Self::FollowStream>, Status> {
-        self.check_member()?;
-        let counted = self.older_backups.note(&request);
-        let mut incoming = request.into_inner();
-        let hello = read_hello(&mut incoming).await?;
-        let (mut from_backup, ToBackup { messages, sent }) = self.open_stream(hello).await?;
-        tokio::spawn(async move {
-            let _counted = counted;
-            while let Ok(Some(received)) = incoming.message().await
-                && from_backup.pass(received).await.is_ok()
-            {}
-            from_backup.close().await;
-        });
-        Ok(respond(messages, sent))
-    }
 
     async fn fetch_queue(
         &self,
@@ -174,17 +134,6 @@ impl wire::replica_server::Replica for ReplicaService {
         });
         Ok(Response::new(ReceiverStream::new(chunks)))
     }
-
-    async fn relay(
-        &self,
-        request: Request<Streaming<wire::RelayBytes>>,
-    ) -> Result<Response<Self::RelayStream>, Status> {
-        let mut incoming = request.into_inner();
-        let first = self.begin_proxying(&mut incoming).await?;
-        let incoming = tokio_stream::once(Ok(first.clone())).chain(incoming).map_ok(tunnel::from_relay);
-        let segments = self.relayed.serve(self.clients.clone(), &first, incoming, false);
-        Ok(Response::new(Box::pin(segments.map(tunnel::to_relay).map(Ok))))
-    }
 }
 
 #[tonic::async_trait]
@@ -195,22 +144,14 @@ impl wire::tunnels_server::Tunnels for ReplicaService {
         &self,
         request: Request<Streaming<wire::TunnelSegment>>,
     ) -> Result<Response<Self::TunnelStream>, Status> {
-        let mut incoming = request.into_inner();
-        let client = self.begin_proxying(&mut incoming).await?.client;
-        let client = client.ok_or_else(|| Status::invalid_argument("the first segment must name the client"))?;
-        Ok(Response::new(Box::pin(self.relayed.serve(self.clients.clone(), &client, incoming, true).map(Ok))))
-    }
-}
-
-#[tonic::async_trait]
-impl wire::relays_server::Relays for ReplicaService {
-    async fn end_relay(
-        &self,
-        request: Request<wire::EndRelayRequest>,
-    ) -> Result<Response<wire::EndRelayReply>, Status> {
         self.check_member()?;
-        self.relayed.end(request.into_inner().id);
-        Ok(Response::new(wire::EndRelayReply {}))
+        if !self.core.is_serving() {
+            return Err(Status::unavailable("this replica is not serving as the primary"));
+        }
+        let mut incoming = request.into_inner();
+        let client = incoming.message().await?.and_then(|first| first.client);
+        let client = client.ok_or_else(|| Status::invalid_argument("the first segment must name the client"))?;
+        Ok(Response::new(Box::pin(relayed::serve(self.clients.clone(), &client, incoming).map(Ok))))
     }
 }
 

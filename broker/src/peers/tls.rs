@@ -31,7 +31,7 @@ use super::socket::PeerSocket;
 pub(super) type AcceptedStream = PacketStream<TlsStream<PeerSocket>>;
 pub(super) type DialedStream = PacketStream<tokio_rustls::client::TlsStream<PeerSocket>>;
 
-/// The application protocols (ALPN). A backup offers both, and a primary of 0.1.1 or earlier chooses gRPC.
+/// The application protocols (ALPN). A backup offers both, and a broker that does not replicate chooses gRPC.
 const PACKETS: &[u8] = b"understudy-packets/1";
 const GRPC: &[u8] = b"h2";
 
@@ -50,7 +50,7 @@ const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 /// The largest window for the output of a proxied client.
 pub(super) const RELAY_WINDOW_BYTES: u32 = 256 << 10;
 
-/// The window for its input. It is the only limit for the clients of a backup that runs 0.2.0 or earlier.
+/// The HTTP/2 window for its input.
 const RELAY_INPUT_WINDOW_BYTES: u32 = 64 << 10;
 
 /// Proxied clients that may share a connection. The connection's window covers all of their streams' windows, so
@@ -356,7 +356,7 @@ mod tests {
         assert!(!is_accepted(&a, &b).await && !is_accepted(&b, &a).await);
     }
 
-    /// As a primary of 0.1.1 does, or a fenced broker.
+    /// As a fenced broker does.
     #[tokio::test]
     async fn a_peer_that_serves_only_grpc_is_recognised() {
         let dir = tempfile::tempdir().unwrap();

@@ -18,14 +18,12 @@ use understudy_journal::StandbyFilter;
 use understudy_lease::with_causes;
 use understudy_proto as wire;
 use understudy_proto::observation_client::ObservationClient;
-use understudy_proto::replica_client::ReplicaClient;
 use understudy_record::{Epoch, ReplicaName};
 use understudy_replication::{Base, PrimaryMessage, SyncId};
 
 use super::convert;
 use super::dial::Transport;
 use super::donors::Donors;
-use super::older_backups::with_release;
 use super::packets::StreamError;
 use super::tls::DialedStream;
 use super::{Dialer, MAX_MESSAGE_BYTES, ReplicaService, Source, Tls};
@@ -42,7 +40,7 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Which cluster's primary to follow, and in which role.
 pub(crate) enum Route {
-    /// The stream runs on the given loop, unless the primary serves only gRPC.
+    /// The stream runs on the given loop.
     Backup(Dialer, EventLoop),
     /// An observer inside the primary. It takes the backlogs straight from the service, without a connection.
     Observer(Dialer, ReplicaService),
@@ -220,24 +218,13 @@ impl Link {
         let (link, route) = (self.clone(), &self.upstream.route);
         let outgoing =
             UnboundedReceiverStream::new(outgoing).filter_map(move |item| std::future::ready(link.route_request(item)));
-        let response = match route {
-            Route::Backup(..) => {
-                let mut client = ReplicaClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-                client.follow(with_release(outgoing)).await
-            }
-            Route::Observer(..) | Route::Standby(_) => {
-                let mut client = ObservationClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-                match route.filter() {
-                    Some(_) => client.observe_queues(outgoing).await,
-                    None => client.observe(outgoing).await,
-                }
-            }
+        let mut client = ObservationClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        let response = match route.filter() {
+            Some(_) => client.observe_queues(outgoing).await,
+            None => client.observe(outgoing).await,
         };
         let mut messages = match response {
             Ok(response) => response.into_inner(),
-            Err(status) if status.code() == tonic::Code::Unimplemented && route.filter().is_some() => {
-                return "the source does not support --replica-queues or --replica-vhosts: upgrade it".into();
-            }
             Err(status) => return format!("{} refused the replication stream: {}", self.primary, status.message()),
         };
         loop {
@@ -256,14 +243,9 @@ impl Link {
     fn route_request(&self, request: ToPrimary) -> Option<wire::FollowerMessage> {
         let Self { upstream, number: link, backlogs, .. } = self;
         match request {
-            ToPrimary::Fetch { epoch, sync_id, queue, from } => {
+            ToPrimary::Fetch { epoch, sync_id, queues } => {
                 let fetch = Fetch { link: *link, epoch, sync_id };
-                upstream.runtime.spawn(upstream.clone().fetch(fetch, backlogs.clone(), queue, from));
-                None
-            }
-            ToPrimary::FetchBatch { epoch, sync_id, queues } => {
-                let fetch = Fetch { link: *link, epoch, sync_id };
-                upstream.runtime.spawn(upstream.clone().fetch_batch(fetch, backlogs.clone(), queues));
+                upstream.runtime.spawn(upstream.clone().fetch(fetch, backlogs.clone(), queues));
                 None
             }
             message => {

@@ -473,17 +473,16 @@ fn the_standby_port_is_read_only_and_has_its_own_certificates() {
         [seal.map(drop), fence.map(drop)].map(|reply| reply.unwrap_err().code()),
         [tonic::Code::Unimplemented; 2]
     );
-    let (replica, of_backup) = (
-        wire::replica_client::ReplicaClient::new,
-        wire::FetchQueuesRequest { epoch: 1, sync_id: 1, ..Default::default() },
-    );
+    let of_backup = wire::FetchQueuesRequest { epoch: 1, sync_id: 1, ..Default::default() };
     let replies = [
-        call(port, &tls, async |channel| replica(channel).follow(tokio_stream::empty()).await).map(drop),
-        call(port, &tls, async |channel| replica(channel).relay(tokio_stream::empty()).await).map(drop),
         call(port, &tls, async |channel| {
-            wire::backlogs_client::BacklogsClient::new(channel).fetch_queues(of_backup).await
+            wire::backlog_runs_client::BacklogRunsClient::new(channel).fetch(of_backup.clone()).await
+        })
+        .map(drop),
+        call(port, &tls, async |channel| {
+            wire::backlogs_client::BacklogsClient::new(channel).fetch_queues(of_backup.clone()).await
         })
         .map(drop),
     ];
-    assert_eq!(replies.map(|reply| reply.unwrap_err().code()), [tonic::Code::PermissionDenied; 3]);
+    assert_eq!(replies.map(|reply| reply.unwrap_err().code()), [tonic::Code::PermissionDenied; 2]);
 }

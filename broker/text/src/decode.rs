@@ -1,56 +1,40 @@
-//! Decoding of text files: UTF-8 or UTF-16, with or without a byte-order mark.
+//! Decoding of text files: UTF-8, or UTF-16 with a byte-order mark.
 
 use std::io::{self, BufRead, ErrorKind};
+
+use encoding_rs::{Encoding, UTF_8};
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// Why bytes are not text. The message names no content, because the file may hold secrets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    #[error("line {line} is not valid UTF-8; save the file as UTF-8")]
-    InvalidUtf8 { line: usize },
-    #[error("the file starts as UTF-16 but is not valid UTF-16; save it as UTF-8")]
-    InvalidUtf16,
-    #[error("the file is encoded as UTF-32; save it as UTF-8")]
-    Utf32,
-}
-
-#[derive(Clone, Copy)]
-enum Encoding {
-    Utf8,
-    /// With the function that reads a code unit in the file's byte order.
-    Utf16(fn([u8; 2]) -> u16),
-    Utf32,
+    #[error("line {line} is not valid {encoding}; save the file as UTF-8")]
+    Invalid { line: usize, encoding: &'static str },
+    #[error("the file has zero bytes, as in UTF-32 or in UTF-16 without a byte-order mark; save it as UTF-8")]
+    ZeroBytes,
 }
 
 /// Returns the text of a file without byte-order marks. Lines end with LF or CRLF, as [`str::lines`] expects.
 ///
 /// # Errors
-/// If the bytes are neither UTF-8 nor UTF-16.
+/// If the bytes are not text in one of those encodings.
 pub fn decode(bytes: &[u8]) -> Result<String, DecodeError> {
-    match encoding(bytes) {
-        Encoding::Utf8 => str::from_utf8(bytes).map(normalize).map_err(|error| {
-            let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-            DecodeError::InvalidUtf8 { line }
-        }),
-        Encoding::Utf16(unit) => {
-            let (pairs, []) = bytes.as_chunks::<2>() else { return Err(DecodeError::InvalidUtf16) };
-            let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
-            text.map(|text| normalize(&text)).map_err(|_| DecodeError::InvalidUtf16)
-        }
-        Encoding::Utf32 => Err(DecodeError::Utf32),
+    let (text, encoding, has_errors) = UTF_8.decode(bytes);
+    let text: String = normalize(&text)?;
+    if has_errors {
+        let line: usize = text.lines().take_while(|line| !line.contains(char::REPLACEMENT_CHARACTER)).count() + 1;
+        return Err(DecodeError::Invalid { line, encoding: encoding.name() });
     }
+    Ok(text)
 }
 
-/// Like [`decode`], but replaces invalid UTF-8. For PEM files, whose comments may be in any 8-bit encoding.
+/// Like [`decode`], but replaces what is invalid. For PEM files, whose comments may be in any 8-bit encoding.
 ///
 /// # Errors
-/// If the bytes are UTF-32 or invalid UTF-16.
+/// If the text has zero bytes.
 pub fn decode_lossy(bytes: &[u8]) -> Result<String, DecodeError> {
-    match decode(bytes) {
-        Err(DecodeError::InvalidUtf8 { .. }) => Ok(normalize(&String::from_utf8_lossy(bytes))),
-        decoded => decoded,
-    }
+    normalize(&UTF_8.decode(bytes).0)
 }
 
 /// Reads and decodes the first line, without its line ending. UTF-8 input is not read beyond that line, so a terminal or an
@@ -61,7 +45,7 @@ pub fn decode_lossy(bytes: &[u8]) -> Result<String, DecodeError> {
 pub fn read_line(mut input: impl BufRead) -> io::Result<String> {
     let mut bytes = Vec::new();
     input.read_until(b'\n', &mut bytes)?;
-    if matches!(encoding(&bytes), Encoding::Utf16(_)) {
+    if Encoding::for_bom(&bytes).is_some_and(|(encoding, _)| encoding != UTF_8) {
         // In UTF-16 that byte is only half of a character, and not necessarily of a line feed.
         input.read_to_end(&mut bytes)?;
     }
@@ -69,23 +53,14 @@ pub fn read_line(mut input: impl BufRead) -> io::Result<String> {
     Ok(text.lines().next().unwrap_or_default().trim_end_matches('\r').to_owned())
 }
 
-/// Without a byte-order mark, the zero bytes of an ASCII first character reveal UTF-16 and UTF-32.
-fn encoding(bytes: &[u8]) -> Encoding {
-    match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] | [1..=0x7f, 0, 0, 0, ..] | [0, 0, 0, 1..=0x7f, ..] => {
-            Encoding::Utf32
-        }
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => Encoding::Utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => Encoding::Utf16(u16::from_be_bytes),
-        _ => Encoding::Utf8,
-    }
-}
-
 /// Removes byte-order marks from the start of every line, because concatenated files (a certificate chain) have one each.
 /// In a file without any LF, CR is the line ending.
-fn normalize(text: &str) -> String {
+fn normalize(text: &str) -> Result<String, DecodeError> {
+    if text.contains('\0') {
+        return Err(DecodeError::ZeroBytes);
+    }
     let text: String = text.split_inclusive('\n').map(|line| line.trim_start_matches(BYTE_ORDER_MARK)).collect();
-    if text.contains('\n') { text } else { text.replace('\r', "\n") }
+    Ok(if text.contains('\n') { text } else { text.replace('\r', "\n") })
 }
 
 #[cfg(test)]
@@ -94,12 +69,9 @@ mod tests {
 
     /// The text in every supported encoding.
     fn encodings(text: &str) -> Vec<Vec<u8>> {
-        let both = [text.to_owned(), format!("\u{feff}{text}")];
-        let encode = |text: &String| {
-            let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
-            [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)]
-        };
-        both.iter().flat_map(encode).collect()
+        let marked = format!("\u{feff}{text}");
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect();
+        vec![text.into(), marked.clone().into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)]
     }
 
     #[test]
@@ -120,11 +92,12 @@ mod tests {
     #[test]
     fn other_encodings_are_named() {
         for (bytes, expected) in [
-            (&b"a\ngr\xf6\xdfe"[..], DecodeError::InvalidUtf8 { line: 2 }),
-            (b"\xff\xfea\0b", DecodeError::InvalidUtf16),
-            (b"\xff\xfe\x3d\xd8a\0", DecodeError::InvalidUtf16),
-            (b"\xff\xfe\0\0a\0\0\0", DecodeError::Utf32),
-            (b"\0\0\0a", DecodeError::Utf32),
+            (&b"a\ngr\xf6\xdfe"[..], DecodeError::Invalid { line: 2, encoding: "UTF-8" }),
+            (b"\xff\xfea\0b", DecodeError::Invalid { line: 1, encoding: "UTF-16LE" }),
+            (b"\xff\xfe\x3d\xd8a\0", DecodeError::Invalid { line: 1, encoding: "UTF-16LE" }),
+            (b"\xff\xfe\0\0a\0\0\0", DecodeError::ZeroBytes),
+            (b"g\0r\0\xf6\0", DecodeError::ZeroBytes),
+            (b"\0\0\0a", DecodeError::ZeroBytes),
         ] {
             assert_eq!(decode(bytes), Err(expected));
         }

@@ -120,11 +120,7 @@ impl Upstream {
     fn attach(&mut self, server_properties: &FieldTable) {
         let capabilities = server_properties.get("capabilities").and_then(|value| value.as_table());
         let supports_sessions = capabilities.and_then(|table| table.get(SESSIONS_CAPABILITY)?.as_bool());
-        if supports_sessions == Some(false) {
-            // The cluster version rises by itself once the last broker has been upgraded.
-            return self.retry("the cluster version does not support sessions yet: upgrade all brokers".to_owned());
-        }
-        if supports_sessions.is_none() {
+        if supports_sessions != Some(true) {
             let text = "the server does not support sessions: connect to Understudy brokers, and upgrade all of them";
             let fault = Fault { code: ReplyCode::NotImplemented, text: text.to_owned(), cause: MethodId::NONE };
             return self.handle_refusal(FailureKind::SessionLost, fault);

@@ -6,8 +6,8 @@ use crate::imports::{imported_modules, violations};
 
 // Each list has all modules of one folder. A module may import only those listed before it.
 const CORE: &str = "bounds work memory context principal command effect error arguments definitions inspection balance collections policy \
-                    routing unenforced transfer admin_command group_repair spread request compat move_command \
-                    branch_description queue state primary core";
+                    routing unenforced transfer group_repair spread_object admin_command spread session_request wire_format \
+                    move_command branch_description queue state primary core";
 /// The components come before the type `Primary`, so they cannot use it.
 const PRIMARY: &str = "growth records connections sessions consumers features Primary flows methods resume group admin";
 const BROKER: &str = "parent process_memory inspect config resources shared_store seal_mark open_log kubernetes metrics handle \
@@ -15,7 +15,7 @@ const BROKER: &str = "parent process_memory inspect config resources shared_stor
                       mend_log elector node_io admin group links control inactive amqp management http grpc_ports runtimes run";
 const MANAGEMENT: &str = "response error console model state request sets routes api";
 const MANAGEMENT_STATE: &str =
-    "clock compat access link host connections events members placement sample direct primary problems statistics";
+    "clock access link host connections events members placement sample direct primary problems statistics";
 const MANAGEMENT_REQUEST: &str =
     "bounds held load budget logins cross_site warnings body sending context call ids unread readable message list";
 const OPERATOR: &str = "model metrics stop_after_writes clients watch_retry reconcile status supervisor config topology group controller http leader";

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use understudy_protocol::envelope::ENVELOPE_HEADER;
 use understudy_protocol::extension::ANNOTATED_HEADER;
 use understudy_protocol::{BasicProperties, Delivery, FieldTable, FieldValue, stream};
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Body, ShortStr};
 use understudy_selector::encoding::parse_uuid_urn;
 
@@ -53,7 +53,7 @@ fn encode(delivery: &Delivery, is_from_stream: bool, size: usize, has_sections: 
     let mut headers = properties.headers.take().unwrap_or_default();
     let (stored, user_id) = (headers.remove(ENVELOPE_HEADER), properties.user_id.clone().unwrap_or_default());
     let annotated: Option<FieldValue> = headers.remove(ANNOTATED_HEADER);
-    let stored = stored.filter(|_| !ExtraVariant::DropEnvelope.is_enabled());
+    let stored = stored.filter(|_| !is_broken(Variant::DropEnvelope));
     let envelope =
         stored.as_ref().and_then(|it| Envelope::decode(it.as_bytes()?, user_id.as_bytes(), size, &has_sections));
     let is_encoded = envelope.is_none()

@@ -34,7 +34,7 @@ impl Core {
         self.state().departures().clone()
     }
 
-    /// The oldest message that [`AdminRequest::PurgeWaiting`](crate::AdminRequest::PurgeWaiting) would remove.
+    /// The oldest message that [`AdminCommand::PurgeWaiting`](crate::AdminCommand::PurgeWaiting) would remove.
     pub fn oldest_waiting(&self, id: QueueId) -> Option<Index> {
         self.state().queue(id)?.waiting().next()
     }
@@ -57,7 +57,7 @@ impl Core {
     /// Why some of the queue's arguments or policy keys do nothing, as sentences with unescaped names.
     pub fn settings_without_effect(&self, id: QueueId) -> Vec<String> {
         let Some(queue) = self.state().queue(id) else { return Vec::new() };
-        let causes: Vec<String> = settings_without_effect(queue, self.cluster_version());
+        let causes: Vec<String> = settings_without_effect(queue);
         causes.into_iter().chain(skipped_limit(queue, self.state())).collect()
     }
 

@@ -66,12 +66,6 @@ impl Core {
         self.primary()?.vhost_about_to_pause()
     }
 
-    /// Whether this replica is the primary, and takes a [`Record::Publish`](understudy_record::Record::Publish) of a move for
-    /// several queues.
-    pub fn shares_moved_bodies(&self) -> bool {
-        self.primary().is_some_and(Primary::shares_moved_bodies)
-    }
-
     /// The size of one slice of the messages that a move of the virtual host would copy, from the index `from` on. A message
     /// counts once, however many queues have it. Also returns where the next slice begins, if there is one.
     pub fn distinct_bytes(&self, vhost: &ShortStr, from: Index) -> (u64, Option<Index>) {

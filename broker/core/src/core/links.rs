@@ -11,7 +11,8 @@ use crate::policy::keys::{FEDERATION, PROXY_UPSTREAM};
 use crate::policy::selection::Target;
 use crate::primary::Primary;
 use crate::primary::connections::origin::Origin;
-use crate::spread::{FragmentCounts, FragmentUse, SpreadObject, SpreadStep};
+use crate::spread::{FragmentCounts, FragmentUse, SpreadStep};
+use crate::spread_object::SpreadObject;
 
 impl Core {
     /// Changes whenever the set of links or proxies may have changed. `None` if there is no link parameter, group or

@@ -139,9 +139,9 @@ impl Core {
     }
 
     /// On a primary: logs the digests of the next slice, of `max_messages` and [`SCRUB_QUEUES`](crate::SCRUB_QUEUES) queues at
-    /// most, and returns the record's index. `None`: the pass is done, or the cluster version has no such record.
+    /// most, and returns the record's index. `None`: the pass is done.
     pub fn scrub(&mut self, pass: &mut ScrubPass, max_messages: usize, out: &mut Outputs) -> Option<Index> {
-        let digests = (self.cluster_version() >= SCRUB_SINCE).then(|| self.state().next_slice(pass, max_messages))?;
+        let digests = self.state().next_slice(pass, max_messages);
         (!digests.is_empty()).then(|| self.append(Record::Scrub { digests }, out))
     }
 
@@ -151,15 +151,6 @@ impl Core {
     }
 
     // ---- settings
-
-    pub fn cluster_version(&self) -> u32 {
-        self.shared().1.cluster_version
-    }
-
-    /// No record is written that needs a higher version. It starts at 1 and only grows.
-    pub fn set_cluster_version(&mut self, version: u32) {
-        self.cx_mut().cluster_version = self.cluster_version().max(version);
-    }
 
     /// Call it at least every few milliseconds.
     pub fn set_time(&mut self, time: Time) {
@@ -207,8 +198,7 @@ impl Core {
         self.cx_mut().marks_trusted_from = index;
     }
 
-    /// During a switchover no delivery mark is raised, and the next [`Self::deliver`] withdraws the look-ahead. No effect
-    /// below cluster version [`DELIVERY_MARKS_SINCE`](crate::DELIVERY_MARKS_SINCE).
+    /// During a switchover no delivery mark is raised, and the next [`Self::deliver`] withdraws the look-ahead.
     pub fn set_switchover(&mut self, under_way: bool) {
         self.cx_mut().in_switchover = under_way;
     }
@@ -256,6 +246,3 @@ impl Core {
         if let Role::Primary(primary) = &mut self.role { action(primary) } else { T::default() }
     }
 }
-
-/// The cluster version from which replicas know [`Record::Scrub`].
-const SCRUB_SINCE: u32 = 2;

@@ -15,7 +15,6 @@ use crate::primary::connections::connection::Connection;
 use crate::primary::connections::origin::Origin;
 use crate::primary::connections::requeue::RequeueReason;
 use crate::primary::flows::announcement::Membership;
-use crate::request::admin::AdminRequest;
 
 const NOT_PRIMARY: &str = "this replica is not the primary";
 
@@ -181,22 +180,14 @@ impl Core {
         self.on_primary(Primary::keep_excess_messages);
     }
 
-    /// [`Self::handle_admin`] for the older type.
+    /// Carries out one command. Returns whether it wrote records.
     ///
     /// # Errors
-    /// If the command is refused.
+    /// If the command is refused. Nothing has changed then.
     pub fn administer(&mut self, command: AdminCommand, out: &mut Outputs) -> Result<bool, Refusal> {
-        self.handle_admin(command.into(), out)
-    }
-
-    /// Carries out one request. Returns whether it wrote records.
-    ///
-    /// # Errors
-    /// If the request is refused. Nothing has changed then.
-    pub fn handle_admin(&mut self, request: AdminRequest, out: &mut Outputs) -> Result<bool, Refusal> {
         let before = self.last_index();
-        let is_quota: bool = request.sets_quota();
-        self.on_primary(|primary| Some(primary.administer(request, out))).unwrap_or_else(|| refused(NOT_PRIMARY))?;
+        let is_quota: bool = matches!(&command, AdminCommand::SetParameter { parameter, .. } if parameter.is_quota());
+        self.on_primary(|primary| Some(primary.administer(command, out))).unwrap_or_else(|| refused(NOT_PRIMARY))?;
         let has_written: bool = self.last_index() > before;
         self.on_primary(if is_quota && has_written { Primary::note_changed_quota } else { Primary::note_growth });
         Ok(has_written)

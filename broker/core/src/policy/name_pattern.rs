@@ -88,10 +88,9 @@ fn without_lookahead(text: &str) -> Option<(&str, &str)> {
 }
 
 impl PatternCompiler {
-    /// Fails if the pattern is invalid, needs a higher cluster version, or does not fit beside those of all other policies.
-    pub(crate) fn check(&self, text: &str, cluster_version: u32, work: &Work) -> Result<(), String> {
+    /// Fails if the pattern is invalid, or does not fit beside those of all other policies.
+    pub(crate) fn check(&self, text: &str, work: &Work) -> Result<(), String> {
         let pattern = self.compile(text, work).map_err(|why| invalid_policy_pattern(&why))?;
-        pattern.regexes().try_for_each(|regex| regex.check_version(cluster_version))?;
         // The two references are `pattern` and `last`.
         let is_unused = Arc::strong_count(&pattern) == 2;
         if is_unused && self.memory_bytes() > MAX_ALL_POLICY_PATTERN_BYTES {

@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 use fancy_regex::{BytesMode, Expr};
 use understudy_record::ShortStr;
 
-use crate::bounds::{LOOK_AROUND_SINCE, MAX_MATCH_MICROSECONDS, MAX_TEXT_BYTES};
+use crate::bounds::{MAX_MATCH_MICROSECONDS, MAX_TEXT_BYTES};
 use crate::policy::pattern_cost::{Cost, STATE_CACHE_BYTES, delegates, expands_beyond};
 use crate::policy::unicode_classes::{check_unicode_classes, may_be_unicode};
 use crate::work::Work;
@@ -106,17 +106,6 @@ impl Regex {
                 program.get_or_init(build).as_ref()?.is_match(name).ok()
             }),
         }
-    }
-
-    /// Older replicas would treat a backtracking pattern as one that matches nothing.
-    pub(crate) fn check_version(&self, cluster_version: u32) -> Result<(), String> {
-        if self.is_linear() || cluster_version >= LOOK_AROUND_SINCE {
-            return Ok(());
-        }
-        Err(format!(
-            "look-around and back-references need cluster version {LOOK_AROUND_SINCE}, and this cluster is at version \
-             {cluster_version}; upgrade all replicas first"
-        ))
     }
 
     fn compile(text: &str, is_new: bool) -> Result<Self, String> {

@@ -2,11 +2,11 @@
 //! [`State::write`](crate::state::State::write) takes no record that adds state: that needs a [`Room`].
 
 use understudy_protocol::extension::Extension;
-use understudy_record::{Admin, ExtendedRecord, Record};
+use understudy_record::{Admin, Record};
 
 use crate::command::Command;
-use crate::compat::session::extension_in;
 use crate::state::parameters::is_internal_component;
+use crate::wire_format::session::extension_in;
 
 /// A frame with a record that has no long field.
 const USUAL_BYTES: usize = 128;
@@ -84,7 +84,9 @@ pub(crate) fn weigh(record: &Record) -> (Growth, usize) {
         Record::Bind(binding) => (Growth::State, binding.routing_key.as_bytes().len() + binding.arguments.len()),
         Record::In { change, .. } => return weigh(change),
         Record::Admin(change) => return weigh_admin(change),
-        Record::Branch(_) => record.extended().map_or((Growth::Upkeep, 0), weigh_extended),
+        Record::Annotations { headers, .. } => (Growth::State, headers.len()),
+        // A deferral follows a delivery, which has asked for its memory.
+        Record::Defer { messages, .. } => (Growth::Upkeep, size_of_val(&messages[..])),
         Record::EpochStart { .. }
         | Record::InSyncSet { .. }
         | Record::ExchangeDelete { .. }
@@ -107,6 +109,13 @@ pub(crate) fn weigh(record: &Record) -> (Growth, usize) {
         | Record::MarksBegin { .. }
         | Record::Consumed { .. }
         | Record::Retain { .. }
+        | Record::Deadlines { .. }
+        | Record::QueueKey { .. }
+        | Record::KeyHorizon { .. }
+        | Record::Displaced { .. }
+        | Record::SealClaimant { .. }
+        | Record::Refusers { .. }
+        | Record::Branch(_)
         | Record::Session(_)
         | Record::Stream(_) => (Growth::Upkeep, 0),
         #[cfg(feature = "made-up-version")]
@@ -145,18 +154,4 @@ pub(crate) fn weigh_admin(change: &Admin) -> (Growth, usize) {
         | Admin::Placement { .. } => (Growth::Upkeep, 0),
     };
     (growth, USUAL_BYTES + bytes)
-}
-
-fn weigh_extended(record: &ExtendedRecord) -> (Growth, usize) {
-    match record {
-        ExtendedRecord::Annotations { headers, .. } => (Growth::State, headers.len()),
-        // A deferral follows a delivery, which has asked for its memory.
-        ExtendedRecord::Defer { messages, .. } => (Growth::Upkeep, size_of_val(&messages[..])),
-        ExtendedRecord::Deadlines { .. }
-        | ExtendedRecord::QueueKey { .. }
-        | ExtendedRecord::KeyHorizon { .. }
-        | ExtendedRecord::Displaced { .. }
-        | ExtendedRecord::SealClaimant { .. }
-        | ExtendedRecord::Refusers { .. } => (Growth::Upkeep, 0),
-    }
 }

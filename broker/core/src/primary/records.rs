@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{
     Binding, Deferral, Index, Message, PartRef, QueueId, Record, SeenKey, SessionChange, Settled, Stamp, VhostId,
 };
 
 use crate::balance::Departure;
-use crate::bounds::{DELIVERY_MARKS_SINCE, EXPIRING_SINCE, SEEN_PER_RECORD};
+use crate::bounds::SEEN_PER_RECORD;
 use crate::context::Context;
 use crate::effect::Outputs;
 use crate::primary::growth::{Growth, Room, weigh};
@@ -110,7 +110,7 @@ impl State {
     fn count_removed(&mut self, id: QueueId, removed: &[(Index, Departure)]) -> Vec<Index> {
         for run in removed.chunk_by(|(_, one), (_, next)| one == next) {
             let held: u64 = self.queue(id).map_or(0, |queue| queue.count_held(run.iter().map(|(index, _)| *index)));
-            if !(matches!(run[0].1, Departure::DeadLettered(_)) && ExtraVariant::UncountedDeadLetters.is_enabled()) {
+            if !(matches!(run[0].1, Departure::DeadLettered(_)) && is_broken(Variant::UncountedDeadLetters)) {
                 self.count_departures(id, run[0].1, held);
             }
         }
@@ -148,7 +148,7 @@ impl State {
         let stamp: Option<Stamp> = self.take_armed_stamp();
         for messages in deferrals.chunks(DEFERRALS_PER_RECORD) {
             let record = self.queue(id).map(|queue| queue.defer_record(messages, is_staged));
-            record.into_iter().for_each(|record| _ = self.write(record.into(), out));
+            record.into_iter().for_each(|record| _ = self.write(record, out));
         }
         stamp.into_iter().for_each(|stamp| self.arm_stamp(stamp));
     }
@@ -205,11 +205,11 @@ impl State {
 
     /// Logs the time if a message enters a stream, or it or its deduplication key gets a deadline. All replicas then agree on it.
     pub(super) fn write_time(&mut self, messages: &[RoutedMessage], cx: &Context, out: &mut Outputs) {
-        self.write_time_at(messages, cx.time.wall_ms, cx, out);
+        self.write_time_at(messages, cx.time.wall_ms, out);
     }
 
-    pub(super) fn write_time_at(&mut self, messages: &[RoutedMessage], wall_ms: u64, cx: &Context, out: &mut Outputs) {
-        if wall_ms == self.wall_ms() || cx.cluster_version < EXPIRING_SINCE {
+    pub(super) fn write_time_at(&mut self, messages: &[RoutedMessage], wall_ms: u64, out: &mut Outputs) {
+        if wall_ms == self.wall_ms() {
             return;
         }
         let counts = self.counts();
@@ -230,9 +230,9 @@ impl State {
     }
 
     /// Logs that an auto-delete queue has a consumer, once per queue.
-    pub(super) fn write_consumed(&mut self, id: QueueId, cx: &Context, out: &mut Outputs) {
+    pub(super) fn write_consumed(&mut self, id: QueueId, out: &mut Outputs) {
         let is_first = |queue: &Queue| !queue.had_consumer && queue.is_auto_delete() && !queue.spec.exclusive;
-        if cx.cluster_version >= DELIVERY_MARKS_SINCE && self.queue(id).is_some_and(is_first) {
+        if self.queue(id).is_some_and(is_first) {
             self.write(Record::Consumed { queue: id }, out);
         }
     }

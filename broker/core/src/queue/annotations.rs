@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use understudy_protocol::extension::ANNOTATED_HEADER;
 use understudy_protocol::{FieldTable, FieldValue, Properties};
-use understudy_record::{ExtendedRecord, Index, Message, ShortStr};
+use understudy_record::{Index, Message, Record, ShortStr};
 
 use crate::arguments;
 use crate::memory::TREE_ENTRY_BYTES;
@@ -91,13 +91,9 @@ impl Queue {
     }
 
     /// For a snapshot or a move.
-    pub(crate) fn annotation_records(&self) -> impl Iterator<Item = ExtendedRecord> {
+    pub(crate) fn annotation_records(&self) -> impl Iterator<Item = Record> {
         let logged = self.annotations.iter().flat_map(|all| &all.by_message).filter(|(_, entry)| entry.is_logged);
-        logged.map(|(index, it)| ExtendedRecord::Annotations {
-            queue: self.id,
-            message: *index,
-            headers: it.headers.clone(),
-        })
+        logged.map(|(index, it)| Record::Annotations { queue: self.id, message: *index, headers: it.headers.clone() })
     }
 
     /// The message at `index` as consumers see it.

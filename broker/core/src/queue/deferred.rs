@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use hashbrown::HashSet;
-use understudy_record::{Deferral, ExtendedRecord, Index};
+use understudy_record::{Deferral, Index, Record};
 
 use crate::queue::Queue;
 
@@ -100,17 +100,12 @@ impl Queue {
     }
 
     /// For a snapshot or a move.
-    pub(crate) fn defer_records(&self, deferrals: impl Iterator<Item = Deferral>) -> Vec<ExtendedRecord> {
+    pub(crate) fn defer_records(&self, deferrals: impl Iterator<Item = Deferral>) -> Vec<Record> {
         Vec::from_iter(deferrals).chunks(DEFERRALS_PER_RECORD).map(|it| self.defer_record(it, false)).collect()
     }
 
-    pub(crate) fn defer_record(&self, messages: &[Deferral], is_staged: bool) -> ExtendedRecord {
-        ExtendedRecord::Defer {
-            queue: self.id,
-            messages: messages.to_vec(),
-            is_staged,
-            is_replicated: self.is_replicated(),
-        }
+    pub(crate) fn defer_record(&self, messages: &[Deferral], is_staged: bool) -> Record {
+        Record::Defer { queue: self.id, messages: messages.to_vec(), is_staged, is_replicated: self.is_replicated() }
     }
 
     /// A waiting message becomes ready.

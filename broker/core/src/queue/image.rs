@@ -1,7 +1,7 @@
 //! One queue's part of a snapshot's topology: its declaration, and its state other than the messages.
 
 use understudy_record::stream::StreamRecord;
-use understudy_record::variant::{ExtraVariant, Variant, is_broken};
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{BasePiece, DeliveryMark, Index, KeyedBy, QueueId, Rejection};
 
 use crate::bounds::MARKS_PER_RECORD;
@@ -39,9 +39,9 @@ impl QueueImage {
         }
         further.extend(queue.had_consumer.then_some(BasePiece::Consumed { queue: queue.id }));
         further.extend(queue.retained_pieces());
-        further.extend(queue.annotation_records().map(BasePiece::from));
+        further.extend(queue.annotation_records().map(BasePiece::Record));
         if let Some(stream) = queue.stream() {
-            let bounds = Some(stream.bounds()).filter(|_| !ExtraVariant::SnapshotWithoutNextOffset.is_enabled());
+            let bounds = Some(stream.bounds()).filter(|_| !is_broken(Variant::SnapshotWithoutNextOffset));
             let changes = bounds
                 .into_iter()
                 .chain(stream.block_changes(Index(0)..=Index(u64::MAX)))
@@ -95,8 +95,8 @@ impl Queue {
     }
 
     pub(crate) fn deferral_pieces(&self) -> impl Iterator<Item = BasePiece> {
-        let all = self.deferrals_after(Index(0)).filter(|_| !ExtraVariant::SnapshotWithoutDeferrals.is_enabled());
-        self.defer_records(all).into_iter().map(BasePiece::from)
+        let all = self.deferrals_after(Index(0)).filter(|_| !is_broken(Variant::SnapshotWithoutDeferrals));
+        self.defer_records(all).into_iter().map(BasePiece::Record)
     }
 
     /// Visits every retained message.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use understudy_record::Index;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 
 use crate::queue::Queue;
 use crate::queue::lane::Lane;
@@ -70,7 +70,7 @@ impl Position {
             *self = Self { seen_returns: *total, ..Self::default() };
             return 0;
         }
-        for &index in latest.iter().rev().take(missed).filter(|_| !ExtraVariant::SelectorIgnoresRequeues.is_enabled()) {
+        for &index in latest.iter().rev().take(missed).filter(|_| !is_broken(Variant::SelectorIgnoresRequeues)) {
             let priority = queue.priority_of(index);
             self.returned.extend((index <= self.examined(priority)).then_some((priority, index)));
         }

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 
 use understudy_protocol::stream::{ReaderPosition, StreamStart};
 use understudy_record::stream::{StoredOffset, StreamBlock, StreamChange};
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, ShortStr};
 
 use crate::memory::{OFFSET_BYTES, TREE_ENTRY_BYTES};
@@ -94,7 +94,7 @@ impl Stream {
     /// Whether the block's messages were published up to this index, or were committed before it was packed.
     pub(crate) fn is_readable(&self, block: StreamBlock, up_to: Index) -> bool {
         block.index <= up_to
-            || block.is_chunk() && (block.end() <= self.packed_end || ExtraVariant::ReadUncommittedChunk.is_enabled())
+            || block.is_chunk() && (block.end() <= self.packed_end || is_broken(Variant::ReadUncommittedChunk))
     }
 
     pub(crate) fn note_packed(&mut self, end: u64) {

@@ -5,18 +5,17 @@ use understudy_protocol::{FieldTable, FieldValue};
 use super::Queue;
 use super::rules::{Strategy, delivery_setting};
 use crate::arguments::{self, ordering, retry};
-use crate::bounds::EXTENDED_RECORDS_SINCE;
 use crate::unenforced::queue_arguments_without_effect;
 
 /// One sentence for each cause by which some of the queue's arguments or policy keys do nothing.
-pub(crate) fn settings_without_effect(queue: &Queue, cluster_version: u32) -> Vec<String> {
+pub(crate) fn settings_without_effect(queue: &Queue) -> Vec<String> {
     let table: FieldTable = arguments::decode(&queue.spec.arguments).unwrap_or_default();
     let setting = |name: &str| delivery_setting(&table, queue.policies.settings(), name);
     let is_unused = |mode: &str, others: &[&str]| match setting(mode) {
         Some(value) => value.as_str() != Some("disabled"),
         None => others.iter().any(|name| setting(name).is_some()),
     };
-    let causes: [(bool, &str); 4] = [
+    let causes: [(bool, &str); 3] = [
         (
             queue.rules.strategy == Some(Strategy::AtLeastOnce) && queue.rules.dead_letter.is_none(),
             "the dead-letter strategy 'at-least-once' has no effect without a dead-letter exchange",
@@ -26,10 +25,6 @@ pub(crate) fn settings_without_effect(queue: &Queue, cluster_version: u32) -> Ve
                 && setting(retry::MIN).and_then(FieldValue::as_int) != Some(0)
                 && is_unused(retry::TYPE, &[retry::MAX, retry::MULTIPLIER, retry::JITTER]),
             "delayed retry has no effect without a valid type and a 'delayed-retry-min' above 0",
-        ),
-        (
-            queue.rules.retry.is_some() && cluster_version < EXTENDED_RECORDS_SINCE,
-            "delayed retry has no effect below cluster version 6; upgrade all replicas",
         ),
         (
             !queue.is_ordered() && is_unused(ordering::MODE, &[ordering::KEY]),

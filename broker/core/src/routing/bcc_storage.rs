@@ -9,9 +9,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use understudy_record::{Message, ShortStr};
 
-/// The cluster version from which the keys are stored. An older primary would send them to consumers.
-pub(crate) const STORED_SINCE: u32 = 4;
-
 /// A bit in the second byte of the property flags.
 const FLAG: u8 = 0b10;
 

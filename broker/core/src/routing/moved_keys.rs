@@ -1,11 +1,9 @@
-//! The encoding with which release 0.2.0 carries a queue's deduplication key to another set without its message.
+//! Carries a queue's deduplication key to another set without its message.
 //!
-//! The source sends a *stand-in*, an empty message whose header value is the key itself. A target at cluster version 6 reads
-//! the key from it and logs only that. An earlier one publishes and removes the stand-in, so its cache holds the hash of the
-//! key, in the key's place. Each further move of that kind hashes it again, and a lookup hashes as often.
+//! The source sends a *stand-in*, an empty message whose header value is the key itself. The target logs only the key.
 //!
-//! The number of moves is part of the stored expiry, where replicas of every release keep it. To a release that does not
-//! know stand-ins, it is a time millions of years ahead.
+//! Below cluster version 6 a target published and removed the stand-in, so a stored cache may hold the hash of the key in the
+//! key's place. Each such move hashed it again, and a lookup hashes as often. The number of moves is part of the stored expiry.
 
 use bytes::Bytes;
 use understudy_protocol::FieldValue;

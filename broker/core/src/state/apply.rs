@@ -6,7 +6,7 @@ use std::cell::OnceCell;
 use std::sync::Arc;
 
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{Admin, Index, Message, QueueId, Record, VhostId};
+use understudy_record::{Admin, HeldKey, Index, Message, QueueId, Record, VhostId};
 
 use crate::bounds::MESSAGES_PER_SLICE;
 use crate::queue::Queue;
@@ -15,6 +15,7 @@ use crate::routing::dedup_keys::headers_of;
 use crate::state::State;
 use crate::state::apply_topology::TOPOLOGY_WORK;
 use crate::state::error::ApplyError;
+use crate::state::incoming::Deadlines;
 use crate::state::incoming::{Arriving, Placement, Residency, release_time};
 use crate::state::memory::ASSUMED_BYTES;
 use crate::state::parts::release;
@@ -40,7 +41,6 @@ impl State {
             return Err(ApplyError::AmidTransaction { index });
         }
         match record {
-            _ if let Some(record) = record.extended() => self.apply_extended(index, record)?,
             Record::Time { wall_ms } => self.wall_ms = *wall_ms,
             Record::EpochStart { primary, .. } => {
                 self.writers = [self.writers[1], Some(primary.store)];
@@ -82,6 +82,18 @@ impl State {
             Record::MarksBegin { unmarked_up_to } => self.begin_version_4(*unmarked_up_to),
             Record::Retain { queue, messages } => self.retain(index, *queue, messages)?,
             Record::Consumed { queue } => self.known_queue_mut(index, *queue)?.had_consumer = true,
+            &Record::Deadlines { message_ms, key_ms } => {
+                self.given_deadlines = Some((index.next(), Deadlines { message_ms, key_ms }));
+            }
+            &Record::QueueKey { queue, key, expires_ms, .. } => {
+                self.add_queue_key(index, queue, HeldKey { place: index.0, key, expires_ms })?;
+            }
+            Record::KeyHorizon { wall_ms } => self.drop_expired_keys(*wall_ms),
+            Record::Displaced { messages } => self.add_displaced(messages),
+            Record::SealClaimant { standby } => self.seal_claimant = *standby,
+            Record::Annotations { queue, message, headers } => self.annotate(index, *queue, *message, headers)?,
+            Record::Refusers { queues } => self.refusers.clone_from(queues),
+            Record::Defer { queue, messages, is_staged, .. } => self.defer(index, *queue, messages, *is_staged)?,
             Record::Part { body } => self.parts.add(index, u32::try_from(body.len()).unwrap_or(u32::MAX)),
             Record::Discard { parts } => self.parts.discard(index, parts)?,
             Record::Dequeue { queue, messages } | Record::DequeueHere { queue, messages } => {
@@ -124,8 +136,7 @@ impl State {
         {
             self.remember_seen();
         }
-        // A stamp can come between them and their message, of which a replica may get only a placeholder.
-        if !self.refusers.is_empty() && !matches!(record, Record::Session(_)) && record.extended().is_none() {
+        if !self.refusers.is_empty() && !keeps_refusers(record) {
             self.refusers = Vec::new();
         }
         if self.sessions.has_pending_stamp() {
@@ -274,6 +285,22 @@ impl State {
     pub(crate) fn vhost_mut(&mut self, index: Index, id: VhostId) -> Result<&mut Vhost, ApplyError> {
         self.vhosts.get_mut(id).ok_or(ApplyError::UnknownVhost { index, vhost: id })
     }
+}
+
+/// Whether the record can come between [`Record::Refusers`] and their message, of which a replica may get only a placeholder.
+fn keeps_refusers(record: &Record) -> bool {
+    matches!(
+        record,
+        Record::Session(_)
+            | Record::Refusers { .. }
+            | Record::Deadlines { .. }
+            | Record::QueueKey { .. }
+            | Record::KeyHorizon { .. }
+            | Record::Displaced { .. }
+            | Record::SealClaimant { .. }
+            | Record::Annotations { .. }
+            | Record::Defer { .. }
+    )
 }
 
 fn is_topology(record: &Record) -> bool {

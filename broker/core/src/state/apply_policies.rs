@@ -21,9 +21,9 @@ impl State {
         self.vhost(vhost).policies.proxy_upstream(target, name, &self.work)
     }
 
-    /// Fails if the pattern is invalid, needs a higher cluster version, or does not fit in memory.
-    pub(crate) fn check_policy_pattern(&self, text: &str, cluster_version: u32) -> Result<(), String> {
-        self.compiler.check(text, cluster_version, &self.work)
+    /// Fails if the pattern is invalid, or does not fit in memory.
+    pub(crate) fn check_policy_pattern(&self, text: &str) -> Result<(), String> {
+        self.compiler.check(text, &self.work)
     }
 
     pub(crate) fn plan_policy(&self, vhost: VhostId, operator: bool, policy: &PolicySpec) -> PolicyChange {

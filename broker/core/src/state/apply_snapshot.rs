@@ -10,7 +10,7 @@
 //! Unclaimed parts of large messages belong to the topology, as of the snapshot position. Claimed parts precede their
 //! message.
 
-use understudy_record::{BasePiece, HeldMessage, Index, MessageKey, QueueId, SessionChange};
+use understudy_record::{BasePiece, HeldMessage, Index, MessageKey, QueueId, Record, SessionChange};
 
 use crate::queue::Queue;
 use crate::queue::entry::message_bytes;
@@ -69,9 +69,22 @@ impl State {
                 self.wall_ms = wall_ms;
                 Ok(())
             }
-            (SnapshotState::Topology { sync_point }, ref piece) if let Some(record) = piece.extended() => {
-                self.apply_extended(sync_point, record)
+            (SnapshotState::Topology { .. }, BasePiece::Record(Record::Displaced { messages })) => {
+                self.add_displaced(&messages);
+                Ok(())
             }
+            (SnapshotState::Topology { .. }, BasePiece::Record(Record::SealClaimant { standby })) => {
+                self.seal_claimant = standby;
+                Ok(())
+            }
+            (
+                SnapshotState::Topology { sync_point },
+                BasePiece::Record(Record::Annotations { queue, message, headers }),
+            ) => self.annotate(sync_point, queue, message, &headers),
+            (
+                SnapshotState::Topology { sync_point },
+                BasePiece::Record(Record::Defer { queue, messages, is_staged, .. }),
+            ) => self.defer(sync_point, queue, &messages, is_staged),
             (SnapshotState::Topology { sync_point }, BasePiece::Stream(record)) => {
                 self.change_stream(sync_point, &record)
             }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 
-use understudy_record::{BasePiece, ExtendedRecord, Index, KeyedBy, QueueId, VhostId};
+use understudy_record::{BasePiece, Index, KeyedBy, QueueId, Record, VhostId};
 
 use crate::collections::slots::Slots;
 use crate::queue::Queue;
@@ -75,12 +75,7 @@ impl State {
             let queue = match &piece {
                 BasePiece::Keys { of: KeyedBy::Queue(queue), .. } => Some(*queue),
                 BasePiece::Stream(record) => Some(record.queue),
-                piece
-                    if let Some(ExtendedRecord::Annotations { queue, .. } | ExtendedRecord::Defer { queue, .. }) =
-                        piece.extended() =>
-                {
-                    Some(*queue)
-                }
+                BasePiece::Record(Record::Annotations { queue, .. } | Record::Defer { queue, .. }) => Some(*queue),
                 BasePiece::Rejections { rejections } => rejections.first().map(|rejection| rejection.queue),
                 _ => None,
             };
@@ -99,12 +94,7 @@ impl State {
                 BasePiece::Keys { of, keys } => writeln!(out, "{of:?} remembers {keys:?}")?,
                 BasePiece::Parts { parts, .. } => writeln!(out, "unclaimed {parts:?}")?,
                 BasePiece::Rejections { rejections } => writeln!(out, "{rejections:?}")?,
-                ref piece
-                    if let Some(record @ (ExtendedRecord::Annotations { .. } | ExtendedRecord::Defer { .. })) =
-                        piece.extended() =>
-                {
-                    writeln!(out, "{record:?}")?
-                }
+                BasePiece::Record(record) => writeln!(out, "{record:?}")?,
                 BasePiece::Marks { .. }
                 | BasePiece::MarksBegin { .. }
                 | BasePiece::Consumed { .. }

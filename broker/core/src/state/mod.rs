@@ -5,8 +5,8 @@
 
 pub(crate) mod accounts;
 pub(crate) mod apply;
+mod apply_attributes;
 pub(crate) mod apply_delay;
-mod apply_extended;
 pub(crate) mod apply_features;
 mod apply_policies;
 pub(crate) mod apply_snapshot;
@@ -27,6 +27,7 @@ mod memory;
 pub(crate) mod parameters;
 pub(crate) mod parts;
 pub(crate) mod pull_key;
+pub(crate) mod queue_pause;
 pub(crate) mod scrub;
 pub(crate) mod sessions;
 pub(crate) mod single_bodies;

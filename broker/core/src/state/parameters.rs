@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sha2::{Digest, Sha256};
 use understudy_record::{ParameterSpec, QueueId, Quota, ShortStr, VhostId};
 
-use crate::compat::queue_pause::QueuePause;
+use crate::state::queue_pause::QueuePause;
 
 /// Whether parameters of this component are internal.
 pub fn is_internal_component(component: &ShortStr) -> bool {

@@ -200,8 +200,8 @@ impl SessionTable {
                 | Record::Seen { alone: false, .. }
                 | Record::Staged { .. }
                 | Record::StagedHere { .. }
-        ) || matches!(record, Record::Branch(change) if change.is_staged())
-            || matches!(record.extended(), Some(understudy_record::ExtendedRecord::Defer { is_staged: true, .. }));
+                | Record::Defer { is_staged: true, .. }
+        ) || matches!(record, Record::Branch(change) if change.is_staged());
         let Some(mut stamp) = self.pending.take_if(|_| !precedes_its_command) else { return };
         self.take_force(&mut stamp);
         if matches!(record.in_vhost().1, Record::QueueDeclare(spec) if spec.exclusive) {

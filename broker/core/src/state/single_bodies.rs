@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::BytesMut;
 use hashbrown::HashMap;
 use roaring::RoaringTreemap;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{BasePiece, Frame, FrameKind, HeldKey, HeldMessage, Index, KeyedBy, Message, QueueId};
 
 use crate::queue::entry::message_bytes;
@@ -85,7 +85,7 @@ impl SingleBodies {
             due.clear(); // they belong to an abandoned snapshot
         }
         match piece {
-            BasePiece::Start { .. } | BasePiece::End { .. } if !ExtraVariant::ReferToEarlierSnapshot.is_enabled() => {
+            BasePiece::Start { .. } | BasePiece::End { .. } if !is_broken(Variant::ReferToEarlierSnapshot) => {
                 *self = Self::default();
             }
             BasePiece::MarksBegin { .. } => self.has_property_sizes = true,

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use understudy_record::variant::{ExtraVariant, Variant, is_broken};
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{
     Admin, BasePiece, Binding, Destination, Index, PartRef, QueueId, QueueType, ShortStr, VhostId, VhostLimits,
     VhostSpec,
@@ -66,7 +66,7 @@ impl State {
             .into_iter()
             .flat_map(|(vhost, bindings)| bindings.map(move |binding| BasePiece::Binding(binding).within(vhost)));
         self.sessions.end_stamp();
-        let branches = self.branches.pieces().filter(|_| !ExtraVariant::SnapshotWithoutBranches.is_enabled());
+        let branches = self.branches.pieces().filter(|_| !is_broken(Variant::SnapshotWithoutBranches));
         let bindings = bindings.chain(self.sessions.pieces()).chain(branches);
         let backlogs = Vec::with_capacity(self.queues.len());
         let queues = Some(self.queues.begin_scan(scope));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use understudy_core::{AutoDeleteGrace, Core, DELIVERY_MARKS_SINCE};
+use understudy_core::{AutoDeleteGrace, Core};
 
 use crate::harness::*;
 
@@ -20,7 +20,7 @@ fn with_consumers(mut story: Story) -> Story {
 
 #[test]
 fn a_queue_whose_consumers_stay_away_is_deleted_after_its_grace_period() {
-    let old = with_consumers(marked_story());
+    let old = with_consumers(story());
     let mut restored = Core::new(4);
     checkpoint(&old.core, old.core.last_index()).into_iter().for_each(|piece| restored.apply_base(piece).unwrap());
     for replica in [old.replica(), restored] {
@@ -34,7 +34,7 @@ fn a_queue_whose_consumers_stay_away_is_deleted_after_its_grace_period() {
 
 #[test]
 fn a_declare_restarts_the_grace_period_and_a_consumer_ends_it() {
-    let old = with_consumers(marked_story());
+    let old = with_consumers(story());
     let mut new = old.taken_over_by(old.replica());
     new.wait(59_000).say(1, 1, [declare("named", "auto-delete")]).wait(59_000).say(1, 1, [consume("named", "b", "")]);
     assert_eq!(names(new.wait(600_000)), ["named", "unused", "plain"]);
@@ -42,24 +42,15 @@ fn a_declare_restarts_the_grace_period_and_a_consumer_ends_it() {
 
 #[test]
 fn a_grace_period_of_zero_keeps_the_queue() {
-    let old = with_consumers(marked_story());
+    let old = with_consumers(story());
     let mut replica = old.replica();
     replica.set_auto_delete_grace(AutoDeleteGrace { named: Duration::from_secs(1), server_named: Duration::ZERO });
     assert_eq!(names(old.taken_over_by(replica).wait(600_000)), ["generated", "unused", "plain"]);
 }
 
 #[test]
-fn consumers_from_before_the_cluster_version_was_raised_count() {
-    let mut old = with_consumers(story());
-    assert_eq!(names(old.restarted().wait(600_000)), ["generated", "named", "unused", "plain"]);
-    old.core.set_cluster_version(DELIVERY_MARKS_SINCE);
-    old.wait(0);
-    assert_eq!(names(old.taken_over_by(old.replica()).wait(600_000)), ["unused", "plain"]);
-}
-
-#[test]
 fn the_grace_period_does_not_run_while_clients_are_refused() {
-    let old = with_consumers(marked_story());
+    let old = with_consumers(story());
     let mut new = old.taken_over_by(old.replica());
     new.core.set_serving(false);
     assert_eq!(names(new.wait(600_000)), ["generated", "named", "unused", "plain"]);

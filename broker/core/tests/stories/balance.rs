@@ -1,6 +1,6 @@
 //! The reasons for which messages leave. That they add up is checked after every step of every story.
 
-use understudy_core::{AdminCommand, Command, Core, STREAMS_SINCE};
+use understudy_core::{AdminCommand, Command, Core};
 use understudy_protocol::FieldValue;
 use understudy_record::{DeathReason, LogId, ParameterSpec};
 
@@ -50,7 +50,7 @@ fn each_death_is_counted_by_its_reason_and_by_where_the_message_went() {
             ([dies_to("missing", ""), vec![at_most_once()]].concat(), "lost"),
             ([dies_to("", "full"), vec![at_most_once()]].concat(), "lost"),
         ] {
-            let mut story = marked_story();
+            let mut story = story();
             let fields = [route, Vec::from_iter(rule.clone()), vec![("x-queue-type", text_value("quorum"))]].concat();
             let full = queue("full", &[number("x-max-length", 0), ("x-overflow", text_value("reject-publish"))]);
             story.say(1, 1, [queue("q", &fields), queue("dead", &[]), full]).say(1, 1, publishes(1));
@@ -65,7 +65,7 @@ fn each_death_is_counted_by_its_reason_and_by_where_the_message_went() {
 
 #[test]
 fn settlements_of_one_step_keep_their_own_reasons_and_a_new_primary_inherits_the_rest() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [queue("q", &[])]).say(1, 1, publishes(9)).say(1, 1, (0..4).map(|_| get("q", "")));
     story.say(1, 1, [ack(1), nack(2, false, false), ack(3), nack(4, false, true), get("q", "no-ack")]);
     assert_eq!(left(&story.core), "3 consumed acknowledged, 1 discarded rejected");
@@ -79,8 +79,7 @@ fn settlements_of_one_step_keep_their_own_reasons_and_a_new_primary_inherits_the
 
 #[test]
 fn retention_counts_messages_and_not_their_blocks() {
-    let mut story = marked_story();
-    story.core.set_cluster_version(STREAMS_SINCE);
+    let mut story = story();
     story.say(1, 1, [queue("q", &[("x-queue-type", text_value("stream")), ("x-max-age", text_value("1s"))])]);
     story.say(1, 1, publishes(500)).wait(2000).wait(200);
     assert_eq!(left(&story.core), "500 discarded retention");
@@ -88,7 +87,7 @@ fn retention_counts_messages_and_not_their_blocks() {
 
 #[test]
 fn expiry_to_the_default_exchange_without_a_key_is_a_cycle_unless_messages_can_have_other_keys() {
-    let mut story = marked_story();
+    let mut story = story();
     let keyless: Field = ("x-dead-letter-exchange", text_value(""));
     story.say(1, 1, [queue("q", &[keyless.clone(), ("x-message-ttl", 10.into())]), queue("retries", &[keyless])]);
     let fault = |story: &Story, name| story.core.dead_letter_fault(story.core.find_queue(&short("/"), &short(name))?);
@@ -114,7 +113,7 @@ fn a_route_that_leads_nowhere_is_found_before_its_first_message() {
         ("amq.topic", "j.a", "no binding of its dead-letter exchange 'amq.topic' matches the key 'j.a'"),
         ("other", "k", ""),
     ] {
-        let mut story = marked_story();
+        let mut story = story();
         story.say(1, 1, [queue("q", &dies_to(exchange, key)), queue("dead", &[]), with_alternate.clone()]);
         story.say(1, 1, [bind("dead", "amq.direct", "k"), bind("dead", "amq.topic", "k.#")]);
         assert_eq!(story.core.dead_letter_fault(story.core.queues()[0].0).unwrap_or_default(), expected);
@@ -123,7 +122,7 @@ fn a_route_that_leads_nowhere_is_found_before_its_first_message() {
 
 #[test]
 fn deletions_and_purges_name_their_user_unless_they_are_routine() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [queue("q", &[]), queue("idle", &[number("x-expires", 50)]), declare("own", "exclusive")]);
     story.say(1, 1, [purge("q"), publish("idle", "m"), delete("own", "")]).say(1, 1, publishes(3));
     story.enter(2, "+anna", "/").say(2, 1, [purge("q"), delete("q", "")]).wait(50);
@@ -162,7 +161,7 @@ fn a_preview_counts_what_a_policy_then_drops() {
             0,
         ),
     ] {
-        let (mut story, mut scratch) = (marked_story(), marked_story());
+        let (mut story, mut scratch) = (story(), story());
         story.say(1, 1, [queue("q", &[])]).say(1, 1, publishes(100));
         let backlog = story.core.queue_backlogs(&[story.core.queues()[0].0]).remove(0);
         let previewed = scratch.administer([policy("p", "", 0, &keys)]).core.preview_discard(&backlog);
@@ -176,7 +175,7 @@ fn a_preview_counts_what_a_policy_then_drops() {
 
 /// What the queues would lose if these keys replaced the policy `p` of `q`.
 fn previewed(story: &Story, keys: &[Field]) -> String {
-    let mut scratch = marked_story();
+    let mut scratch = crate::harness::story();
     scratch.administer([policy("p", "^q$", 0, keys)]);
     let backlogs = story.core.queue_backlogs(&story.core.queue_ids(None));
     backlogs.iter().filter_map(|it| scratch.core.preview_discard(it)).map(|(_, effect)| effect).collect()

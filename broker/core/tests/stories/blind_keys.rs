@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use understudy_core::{ChannelId, Command, ConnectionId, EffectKind, Outputs};
 use understudy_protocol::{BasicProperties, FieldTable, FieldValue, Properties};
-use understudy_record::Record;
 
 use crate::harness::*;
 
@@ -62,7 +61,7 @@ fn received(story: &mut Story, commands: impl IntoIterator<Item = Command>) -> V
 #[test]
 fn bcc_keys_route_every_dead_letter_even_after_a_failover() {
     for parts in [&[][..], &["large"]] {
-        let mut old = chain(marked_story(), None, parts);
+        let mut old = chain(story(), None, parts);
         assert_eq!(reject(&mut old, "a"), [0, 1, 0]);
         for replica in [old.replica(), from_checkpoint(&old.core)] {
             assert_eq!(reject(&mut old.taken_over_by(replica), "b"), [0, 0, 1]);
@@ -72,29 +71,22 @@ fn bcc_keys_route_every_dead_letter_even_after_a_failover() {
 
 #[test]
 fn a_dead_letter_routing_key_replaces_the_bcc_keys() {
-    let mut story = chain(marked_story(), Some("other"), &[]);
+    let mut story = chain(story(), Some("other"), &[]);
     assert_eq!(reject(&mut story, "a"), [0, 1, 0]);
     assert_eq!(reject(&mut story, "b"), [0, 0, 0]);
-}
-
-#[test]
-fn cluster_version_3_does_not_store_bcc_keys() {
-    let story = chain(story(), None, &[]);
-    let Some((_, Record::Publish { message, .. })) = story.log.last() else { panic!("{:?}", story.log) };
-    assert_eq!(&message.properties, properties(FieldTable::new().with("kept", 1_i32)).encode().as_bytes());
 }
 
 #[test]
 fn deliveries_gets_and_returns_hide_bcc_keys() {
     let expected = properties(FieldTable::new().with("kept", 1_i32)).encode().as_bytes().clone();
     for command in [get("a", ""), consume("a", "c", ""), publish_with("", "nowhere", "x", "mandatory", &blind())] {
-        assert_eq!(received(&mut chain(marked_story(), None, &[]), [command]), std::slice::from_ref(&expected));
+        assert_eq!(received(&mut chain(story(), None, &[]), [command]), std::slice::from_ref(&expected));
     }
 }
 
 #[test]
 fn a_dead_letter_hides_bcc_keys() {
-    let mut story = chain(marked_story(), None, &[]);
+    let mut story = chain(story(), None, &[]);
     reject(&mut story, "a");
     let received = received(&mut story, [get("b", "")]);
     assert_eq!(received.iter().map(has_secret).collect::<Vec<_>>(), [false]);

@@ -1,8 +1,7 @@
 //! Distributed transactions. Anna's session on connection 2 takes `m` from the queue `in`, and publishes to `out`.
 
 use understudy_core::{
-    AdminCommand, BRANCHES_SINCE, ChannelId, Command, ConnectionId, Core, MAX_BRANCHES, Outputs, Restore,
-    SessionCommand,
+    AdminCommand, ChannelId, Command, ConnectionId, Core, MAX_BRANCHES, Outputs, Restore, SessionCommand,
 };
 use understudy_protocol::extension::Extension;
 use understudy_protocol::xa::{XaRequest, Xid};
@@ -51,8 +50,7 @@ fn log_in(story: &mut Story, connection: u64, user: &str) {
 }
 
 fn started_with(of_input: &[(&str, FieldValue)], of_output: &[(&str, FieldValue)]) -> Story {
-    let mut story = marked_story();
-    story.core.set_cluster_version(BRANCHES_SINCE);
+    let mut story = story();
     story.say(
         1,
         1,
@@ -184,7 +182,12 @@ fn a_heuristic_decision_stays_until_it_is_forgotten() {
     let mut story = prepared();
     assert!(ask(&mut story, 2, XaRequest::Forget(xid(0))).starts_with("WrongState"));
     let user = story.core.branches().next().unwrap().user;
-    let by_hand = |decision| AdminCommand::resolve_branch(short("/"), user.clone(), &xid(0), Some(decision));
+    let by_hand = |decision| AdminCommand::ResolveBranch {
+        vhost: short("/"),
+        user: user.clone(),
+        xid: xid(0),
+        decision: Some(decision),
+    };
     let text = story.administer([Decision::Commit, Decision::Commit, Decision::Rollback].map(by_hand)).take_text();
     assert!(text.contains("decided the other way"), "{text}");
     assert_eq!(contents(&from_checkpoint(&story.core)), (vec![0, 2], 1));
@@ -248,16 +251,6 @@ fn a_branch_whose_commit_cannot_be_guaranteed_is_rolled_back() {
         append(story, 0..1);
         story.say(2, 1, [qos(1, false), subscribe(&named()[..1])]).say(2, 1, [ack(2)]);
     });
-}
-
-#[test]
-fn an_older_cluster_version_is_refused() {
-    let mut story = marked_story();
-    log_in(&mut story, 2, "+anna");
-    assert!(
-        ask(story.say(2, 1, [begin(0), publish("out", "x")]), 2, XaRequest::Prepare)
-            .contains("needs cluster version 5")
-    );
 }
 
 #[test]

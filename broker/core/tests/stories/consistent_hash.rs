@@ -11,7 +11,7 @@ const TYPE: &str = "x-consistent-hash";
 
 /// Exchange `x`, with a queue for each name and weight.
 fn hashing(fields: &[(&str, FieldValue)], weights: &[(&str, &str)]) -> Story {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [exchange_with("x", TYPE, "durable", arguments(fields))]);
     for (queue, weight) in weights {
         story.say(1, 1, [declare(queue, "durable"), bind(queue, "x", weight)]);
@@ -155,18 +155,9 @@ fn bad_weights_and_arguments_are_refused() {
 }
 
 #[test]
-fn a_hash_exchange_needs_cluster_version_4() {
-    story().say(1, 1, [exchange("x", TYPE, "")]).expect(expect![[r#"
-        1/1 > channel.close 406 PRECONDITION_FAILED - exchange 'x' in vhost '/': type 'x-consistent-hash' needs cluster version 4, and this cluster is at version 3; upgrade all replicas first (40,10)
-    "#]]);
-}
-
-#[test]
 fn a_modulus_hash_exchange_gives_each_binding_a_share_whatever_its_key() {
     let declaration = || exchange_with("x", "x-modulus-hash", "durable", arguments(&[]));
-    let mut story = marked_story();
-    assert!(story.say(2, 1, [declaration()]).take_text().contains("'x-modulus-hash' needs cluster version 6"));
-    story.core.set_cluster_version(6);
+    let mut story = story();
     story.say(1, 1, [declaration(), declaration(), declare("a", "durable"), declare("b", "durable")]);
     let text = story.say(1, 1, [bind("a", "x", ""), bind("b", "x", "one"), bind("b", "x", "9")]).take_text();
     assert!(!text.contains(".close"), "{text}");

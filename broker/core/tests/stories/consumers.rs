@@ -13,20 +13,21 @@ fn deliveries_come_after_consume_ok_and_after_the_commit() {
     uncommitted_story()
         .say(1, 1, [declare("a", ""), publish("a", "1"), publish("a", "2"), consume("a", "c", "")])
         .expect(expect![[r#"
-            log 1 declare queue a
-            log 2 publish '1' to #1
-            log 3 publish '2' to #1
+            log 2 declare queue a
+            log 3 publish '1' to #2
+            log 4 publish '2' to #2
         "#]])
-        .commit_to(2, 2)
+        .commit_to(3, 3)
         .expect(expect![[r#"
-            committed 2, confirmable 2
+            committed 3, confirmable 3
+            log 5 mark #2 up to 4
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
             1/1 > consume-ok c
-            1/1 > deliver 1 to c: '1'
         "#]])
         .commit()
         .expect(expect![[r#"
-            committed 3, confirmable 3
+            committed 5, confirmable 5
+            1/1 > deliver 1 to c: '1'
             1/1 > deliver 2 to c: '2'
         "#]]);
 }
@@ -39,14 +40,15 @@ fn consumers_take_turns() {
         .skip()
         .say(3, 1, (1..=7).map(|n| publish("a", &n.to_string())))
         .expect(expect![[r#"
-            log 2 publish '1' to #1
-            log 3 publish '2' to #1
-            log 4 publish '3' to #1
-            log 5 publish '4' to #1
-            log 6 publish '5' to #1
-            log 7 publish '6' to #1
-            log 8 publish '7' to #1
-            log 9 dequeue 4 7 from #1
+            log 3 publish '1' to #2
+            log 4 publish '2' to #2
+            log 5 publish '3' to #2
+            log 6 publish '4' to #2
+            log 7 publish '5' to #2
+            log 8 publish '6' to #2
+            log 9 publish '7' to #2
+            log 10 mark #2 up to 9
+            log 11 dequeue 5 8 from #2
             1/1 > deliver 1 to x: '1'
             1/1 > deliver 2 to y: '2'
             2/1 > deliver 1 to z: '3'
@@ -65,12 +67,13 @@ fn prefetch_is_the_limit_of_each_later_consumer() {
         .skip()
         .say(2, 1, (1..=6).map(|n| publish("a", &n.to_string())))
         .expect(expect![[r#"
-            log 2 publish '1' to #1
-            log 3 publish '2' to #1
-            log 4 publish '3' to #1
-            log 5 publish '4' to #1
-            log 6 publish '5' to #1
-            log 7 publish '6' to #1
+            log 3 publish '1' to #2
+            log 4 publish '2' to #2
+            log 5 publish '3' to #2
+            log 6 publish '4' to #2
+            log 7 publish '5' to #2
+            log 8 publish '6' to #2
+            log 9 mark #2 up to 8
             1/1 > deliver 1 to unlimited: '1'
             1/1 > deliver 2 to two: '2'
             1/1 > deliver 3 to unlimited: '3'
@@ -81,9 +84,10 @@ fn prefetch_is_the_limit_of_each_later_consumer() {
         .say(1, 1, [ack(2)])
         .say(2, 1, [publish("a", "7"), publish("a", "8")])
         .expect(expect![[r#"
-            log 8 dequeue 3 from #1
-            log 9 publish '7' to #1
-            log 10 publish '8' to #1
+            log 10 dequeue 4 from #2
+            log 11 publish '7' to #2
+            log 12 publish '8' to #2
+            log 13 mark #2 up to 12
             1/1 > deliver 7 to unlimited: '7'
             1/1 > deliver 8 to two: '8'
         "#]]);
@@ -98,7 +102,7 @@ fn a_global_prefetch_is_shared_by_the_channel_and_may_change() {
     story.say(2, 1, (1..=5).flat_map(|n| [publish("a", &format!("a{n}")), publish("b", &format!("b{n}"))]));
     story.skip();
     story.say(1, 1, [ack(1)]).expect(expect![[r#"
-        log 13 dequeue 3 from #1
+        log 15 dequeue 4 from #2
         1/1 > deliver 3 to y: 'b1'
     "#]]);
     story.say(1, 1, [qos(4, true)]).expect(expect![[r#"
@@ -108,11 +112,11 @@ fn a_global_prefetch_is_shared_by_the_channel_and_may_change() {
     "#]]);
     story.say(1, 1, [qos(1, true)]).say(1, 1, [ack_to(4)]).expect(expect![[r#"
         1/1 > qos-ok
-        log 14 dequeue 5 7 from #1
-        log 15 dequeue 4 from #2
+        log 16 dequeue 6 8 from #2
+        log 17 dequeue 5 from #3
     "#]]);
     story.say(1, 1, [ack(5)]).expect(expect![[r#"
-        log 16 dequeue 9 from #1
+        log 18 dequeue 10 from #2
         1/1 > deliver 6 to y: 'b2'
     "#]]);
     story.say(1, 1, [qos(0, true)]).expect(expect![[r#"
@@ -150,8 +154,8 @@ fn a_new_consumer_has_its_own_limit() {
             1/1 > consume-ok new
             1/1 > deliver 2 to new: '2'
             1/1 > deliver 3 to new: '3'
-            log 6 dequeue 2 from #1
-            log 7 dequeue 3 from #1
+            log 8 dequeue 3 from #2
+            log 9 dequeue 4 from #2
             1/1 > deliver 4 to new: '4'
         "#]]);
 }
@@ -166,7 +170,7 @@ fn consumers_of_a_deleted_queue_get_a_cancel_if_they_support_it() {
         .say(2, 1, [delete("a", "")])
         .say(1, 1, [cancel("understands"), ack(1), cancel("never was")])
         .expect(expect![[r#"
-            log 3 delete queue #1
+            log 5 delete queue #2
             1/1 > cancel understands
             2/1 > queue.delete-ok, 0 messages
             1/1 > cancel-ok understands
@@ -190,7 +194,7 @@ fn a_tag_is_free_again_after_its_cancel() {
         .say(1, 1, [declare("a", ""), consume("a", "tag", ""), cancel("tag"), consume("a", "tag", "")])
         .say(1, 1, [consume("a", "", "")])
         .expect(expect![[r#"
-            log 1 declare queue a
+            log 2 declare queue a
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
             1/1 > consume-ok tag
             1/1 > cancel-ok tag
@@ -227,10 +231,11 @@ fn deliveries_skip_a_client_that_does_not_read() {
         .writable(1, false)
         .say(3, 1, (1..=3).map(|n| publish("a", &n.to_string())))
         .expect(expect![[r#"
-            log 2 publish '1' to #1
-            log 3 publish '2' to #1
-            log 4 publish '3' to #1
-            log 5 dequeue 2 3 4 from #1
+            log 3 publish '1' to #2
+            log 4 publish '2' to #2
+            log 5 publish '3' to #2
+            log 6 mark #2 up to 5
+            log 7 dequeue 3 4 5 from #2
             2/1 > deliver 1 to quick: '1'
             2/1 > deliver 2 to quick: '2'
             2/1 > deliver 3 to quick: '3'
@@ -238,9 +243,10 @@ fn deliveries_skip_a_client_that_does_not_read() {
         .writable(1, true)
         .say(3, 1, [publish("a", "4"), publish("a", "5")])
         .expect(expect![[r#"
-            log 6 publish '4' to #1
-            log 7 publish '5' to #1
-            log 8 dequeue 6 7 from #1
+            log 8 publish '4' to #2
+            log 9 publish '5' to #2
+            log 10 mark #2 up to 9
+            log 11 dequeue 8 9 from #2
             2/1 > deliver 4 to quick: '4'
             1/1 > deliver 1 to slow: '5'
         "#]]);
@@ -254,8 +260,9 @@ fn no_ack_deliveries_are_dequeued_in_batches() {
         .skip()
         .say(1, 1, [consume("a", "c", "no-ack")])
         .expect(expect![[r#"
-            log 6 dequeue 2 3 4 5 from #1
+            log 7 mark #2 up to 6
             1/1 > consume-ok c
+            log 8 dequeue 3 4 5 6 from #2
             1/1 > deliver 1 to c: '1'
             1/1 > deliver 2 to c: '2'
             1/1 > deliver 3 to c: '3'
@@ -269,26 +276,28 @@ fn get_returns_one_message_and_the_remaining_count() {
         .say(1, 1, [declare("a", ""), get("a", "")])
         .commit()
         .expect(expect![[r#"
-            log 1 declare queue a
-            committed 1, confirmable 1
+            log 2 declare queue a
+            committed 2, confirmable 2
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
             1/1 > get-empty
         "#]])
         // A get finds an uncommitted message, and returns it after the commit.
         .say(1, 1, [publish("a", "1"), publish("a", "2"), get("a", ""), get("a", "no-ack"), get("a", "")])
         .expect(expect![[r#"
-            log 2 publish '1' to #1
-            log 3 publish '2' to #1
-            log 4 dequeue 3 from #1
+            log 3 publish '1' to #2
+            log 4 publish '2' to #2
+            log 5 mark #2 up to 3
+            log 6 mark #2 up to 4
+            log 7 dequeue 4 from #2
         "#]])
         .commit()
         .say(1, 1, [ack(1)])
         .expect(expect![[r#"
-            committed 4, confirmable 4
+            committed 7, confirmable 7
             1/1 > get-ok 1: '1', 1 left
             1/1 > get-ok 2: '2', 0 left
             1/1 > get-empty
-            log 5 dequeue 2 from #1
+            log 8 dequeue 3 from #2
         "#]]);
 }
 
@@ -302,6 +311,9 @@ fn a_step_delivers_a_bounded_number_of_messages_from_each_queue_in_turn() {
     for queue in ["a", "b"] {
         story.core.handle(connection, channel, consume(queue, queue, "no-ack no-wait"), &mut out);
     }
+    // The first step only writes the delivery marks.
+    story.core.deliver(&mut out);
+    story.core.handle_committed(story.core.last_index(), story.core.last_index(), &mut out);
     assert!(story.core.deliver(&mut out), "there is more");
     assert_eq!(out.effects.len(), MAX_DELIVERIES_PER_STEP);
     let bodies = |out: &Outputs| {
@@ -325,17 +337,18 @@ fn a_cancelled_consumer_s_deliveries_can_still_be_settled() {
         .say(1, 1, [cancel("c"), ack(1), nack(2, false, true)])
         .say(1, 1, [Command::ChannelClose])
         .expect(expect![[r#"
-            log 1 declare queue a
-            log 2 publish '1' to #1
-            log 3 publish '2' to #1
+            log 2 declare queue a
+            log 3 publish '1' to #2
+            log 4 publish '2' to #2
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
             1/1 > consume-ok c
             1/1 > cancel-ok c
+            log 5 mark #2 up to 4
             1/1 > consume-ok c
             1/1 > deliver 1 to c: '1'
             1/1 > deliver 2 to c: '2'
-            log 4 dequeue 2 from #1
-            log 5 requeue 3 in #1
+            log 6 dequeue 3 from #2
+            log 7 requeue 4 in #2
             1/1 > cancel-ok c
         "#]]);
 }
@@ -349,7 +362,7 @@ fn the_delete_ok_comes_before_the_cancel() {
         .skip()
         .say(1, 1, [delete("a", "")])
         .expect(expect![[r#"
-            log 2 delete queue #1
+            log 3 delete queue #2
             1/1 > queue.delete-ok, 0 messages
             1/1 > cancel c
             2/1 > cancel d

@@ -32,10 +32,12 @@ fn rejected_messages_are_dead_lettered_in_one_transaction() {
         .say(1, 1, [nack(2, true, false), ack(3)])
         .say(1, 1, [get("b", ""), get("b", "")])
         .expect(expect![[r#"
-            log 6 dequeue 5 from #1
-            log 7 staged 'one' (rejected in a x1) for #2 persistent
-            log 8 staged 'two' (rejected in a x1) for #2
-            log 9 transaction of 2 staged, dequeue 3 4 from #1
+            log 8 dequeue 6 from #2
+            log 9 staged 'one' (rejected in a x1) for #3 persistent
+            log 10 staged 'two' (rejected in a x1) for #3
+            log 11 transaction of 2 staged, dequeue 4 5 from #2
+            log 12 mark #3 up to 9
+            log 13 mark #3 up to 10
             1/1 > get-ok 4: 'one' (rejected in a x1), 1 left
             1/1 > get-ok 5: 'two' (rejected in a x1), 0 left
         "#]]);
@@ -50,8 +52,8 @@ fn an_unroutable_dead_letter_is_dropped() {
         .skip()
         .say(1, 1, [nack(0, true, false)])
         .expect(expect![[r#"
-            log 5 dequeue 3 from #1
-            log 6 dequeue 4 from #2
+            log 7 dequeue 4 from #2
+            log 8 dequeue 5 from #3
         "#]]);
 }
 
@@ -69,10 +71,10 @@ fn letters_with_a_thousand_routing_keys_go_one_by_one() {
         story.say(1, 1, [publish_with("", "c", body, "", &properties)]);
     }
     story.say(1, 1, [consume("c", "c", "")]).evict().skip().say(1, 1, [nack(0, true, false)]).expect(expect![[r#"
-        log 7 staged 'one' (rejected in c x1) for #2
-        log 8 transaction of 1 staged, dequeue 5 from #4
-        log 9 staged 'two' (rejected in c x1) for #2
-        log 10 transaction of 1 staged, dequeue 6 from #4
+        log 9 staged 'one' (rejected in c x1) for #3
+        log 10 transaction of 1 staged, dequeue 6 from #5
+        log 11 staged 'two' (rejected in c x1) for #3
+        log 12 transaction of 1 staged, dequeue 7 from #5
     "#]]);
 }
 
@@ -90,11 +92,11 @@ fn an_evicted_message_is_dead_lettered_after_it_is_loaded() {
         .say(1, 1, [get("b", "")])
         .answer()
         .expect(expect![[r#"
-            load 3 4 for #1
+            load 4 5 for #2
             1/1 > get-empty
-            log 6 staged 'two' (rejected in a x1) for #2
-            log 7 staged 'one' (rejected in a x1) for #2
-            log 8 transaction of 2 staged, dequeue 4 3 from #1
+            log 8 staged 'two' (rejected in a x1) for #3
+            log 9 staged 'one' (rejected in a x1) for #3
+            log 10 transaction of 2 staged, dequeue 5 4 from #2
         "#]]);
 }
 
@@ -110,17 +112,17 @@ fn a_pending_dead_letter_survives_a_purge_but_not_the_deletion_of_its_queue() {
         .answer()
         .expect(expect![[r#"
             1/1 > queue.purge-ok, 0 messages
-            load 3 for #1
-            log 5 staged 'one' (rejected in a x1) for #2
-            log 6 transaction of 1 staged, dequeue 3 from #1
+            load 4 for #2
+            log 7 staged 'one' (rejected in a x1) for #3
+            log 8 transaction of 1 staged, dequeue 4 from #2
         "#]])
         .evict()
         .say(1, 1, [nack(2, false, false)])
         .say(1, 1, [delete("a", "")])
         .answer()
         .expect(expect![[r#"
-            load 4 for #1
-            log 7 delete queue #1
+            load 5 for #2
+            log 9 delete queue #2
             1/1 > queue.delete-ok, 0 messages
             1/1 > cancel c
         "#]]);
@@ -134,12 +136,12 @@ fn a_full_queue_dead_letters_its_oldest_messages() {
         .skip()
         .say(1, 1, [publish("a", "one"), publish("a", "two"), publish("a", "three")])
         .expect(expect![[r#"
-            log 4 publish 'one' to #1
-            log 5 publish 'two' to #1
-            log 6 publish 'three' to #1
-            log 7 staged 'one' (maxlen in a x1) for #2
-            log 8 staged 'two' (maxlen in a x1) for #2
-            log 9 transaction of 2 staged, dequeue 4 5 from #1
+            log 5 publish 'one' to #2
+            log 6 publish 'two' to #2
+            log 7 publish 'three' to #2
+            log 8 staged 'one' (maxlen in a x1) for #3
+            log 9 staged 'two' (maxlen in a x1) for #3
+            log 10 transaction of 2 staged, dequeue 5 6 from #2
         "#]]);
 }
 
@@ -157,21 +159,25 @@ fn reject_publish_dlx_dead_letters_refused_messages() {
         .skip()
         .say(1, 1, [publish("a", "one"), publish_to("amq.direct", "k", "two")])
         .expect(expect![[r#"
-            log 7 publish 'one' (maxlen in a x1) to #3
-            log 8 publish 'two' to #2
-            log 9 publish 'two' (maxlen in a x1) to #3
+            log 8 publish 'one' (maxlen in a x1) to #4
+            log 9 publish 'two' to #3
+            log 10 publish 'two' (maxlen in a x1) to #4
             1/1 > refuse 1
             1/1 > refuse 2
         "#]])
         // Parts belong to one message only, so a large message that another queue accepts is not dead-lettered.
         .say(1, 1, [part("thr"), publish("a", "ee"), part("fo"), publish_to("amq.direct", "k", "ur")])
         .expect(expect![[r#"
-            log 10 part 'thr'
-            log 11 publish [10] 'ee' (maxlen in a x1) to #3
-            log 12 part 'fo'
-            log 13 publish [12] 'ur' to #2
+            log 11 part 'thr'
+            log 12 publish [11] 'ee' (maxlen in a x1) to #4
+            log 13 part 'fo'
+            log 14 publish [13] 'ur' to #2 #3
+            log 15 retain 14 maxlen in #2
             1/1 > refuse 3
             1/1 > refuse 4
+            log 16 part 'fo'
+            log 17 staged [16] 'ur' (maxlen in a x1) for #4
+            log 18 transaction of 1 staged, dequeue 14 from #2
         "#]]);
     assert_eq!(story.core.unclaimed_parts().len(), 0);
 }
@@ -188,13 +194,13 @@ fn a_message_over_its_delivery_limit_is_dead_lettered() {
         .say(1, 1, [nack(0, true, true)])
         .close_connection(1)
         .expect(expect![[r#"
-            log 7 requeue 5 in #1
-            log 8 requeue 6 in #3
+            log 9 requeue 6 in #2
+            log 10 requeue 7 in #4
             1/1 > deliver 3 to c: 'one' redelivered x1
             1/1 > deliver 4 to d: 'two' redelivered x1
-            log 9 dequeue 6 from #3
-            log 10 staged 'one' (delivery_limit in a x1) for #2
-            log 11 transaction of 1 staged, dequeue 5 from #1
+            log 11 dequeue 7 from #4
+            log 12 staged 'one' (delivery_limit in a x1) for #3
+            log 13 transaction of 1 staged, dequeue 6 from #2
         "#]]);
 }
 
@@ -213,27 +219,30 @@ fn a_dead_letter_cycle_ends_unless_it_includes_a_rejection() {
         .skip()
         .say(1, 1, [publish("self", "one"), publish("a", "two")])
         .expect(expect![[r#"
-            log 4 publish 'one' to #1
-            log 5 publish 'two' to #2
-            log 6 dequeue 4 from #1
-            log 7 staged 'two' (maxlen in a x1) for #3
-            log 8 transaction of 1 staged, dequeue 5 from #2
+            log 5 publish 'one' to #2
+            log 6 publish 'two' to #3
+            log 7 dequeue 5 from #2
+            log 8 staged 'two' (maxlen in a x1) for #4
+            log 9 transaction of 1 staged, dequeue 6 from #3
         "#]])
         .say(1, 1, [consume("b", "c", "")])
         .say(1, 1, [nack(1, false, false)])
         .say(1, 1, [nack(2, false, false)])
         .expect(expect![[r#"
+            log 10 mark #4 up to 8
             1/1 > consume-ok c
             1/1 > deliver 1 to c: 'two' (maxlen in a x1)
-            log 9 staged 'two' (rejected in b x1, maxlen in a x1) for #2
-            log 10 transaction of 1 staged, dequeue 7 from #3
-            log 11 staged 'two' (maxlen in a x2, rejected in b x1) for #3
-            log 12 transaction of 1 staged, dequeue 9 from #2
-            1/1 > deliver 2 to c: 'two' (maxlen in a x2, rejected in b x1)
-            log 13 staged 'two' (rejected in b x2, maxlen in a x2) for #2
+            log 11 staged 'two' (rejected in b x1, maxlen in a x1) for #3
+            log 12 transaction of 1 staged, dequeue 8 from #4
+            log 13 staged 'two' (maxlen in a x2, rejected in b x1) for #4
             log 14 transaction of 1 staged, dequeue 11 from #3
-            log 15 staged 'two' (maxlen in a x3, rejected in b x2) for #3
-            log 16 transaction of 1 staged, dequeue 13 from #2
+            log 15 mark #4 up to 13
+            1/1 > deliver 2 to c: 'two' (maxlen in a x2, rejected in b x1)
+            log 16 staged 'two' (rejected in b x2, maxlen in a x2) for #3
+            log 17 transaction of 1 staged, dequeue 13 from #4
+            log 18 staged 'two' (maxlen in a x3, rejected in b x2) for #4
+            log 19 transaction of 1 staged, dequeue 16 from #3
+            log 20 mark #4 up to 18
             1/1 > deliver 3 to c: 'two' (maxlen in a x3, rejected in b x2)
         "#]]);
 }
@@ -249,15 +258,16 @@ fn a_large_message_is_written_again_in_parts() {
         .say(1, 1, [nack(0, true, false)])
         .say(1, 1, [get("b", "no-ack"), get("b", "no-ack")])
         .expect(expect![[r#"
-            log 7 part 'one'
-            log 8 part 'two'
-            log 9 staged [7] [8] 'three' (rejected in a x1) for #2
-            log 10 transaction of 1 staged, dequeue 5 from #1
-            log 11 staged 'four' (rejected in a x1) for #2
-            log 12 transaction of 1 staged, dequeue 6 from #1
-            log 13 dequeue 9 from #2
-            log 14 dequeue 11 from #2
-            1/1 > get-ok 3: [7] [8] 'three' (rejected in a x1), 1 left
+            log 9 part 'one'
+            log 10 part 'two'
+            log 11 staged [9] [10] 'three' (rejected in a x1) for #3
+            log 12 transaction of 1 staged, dequeue 6 from #2
+            log 13 staged 'four' (rejected in a x1) for #3
+            log 14 transaction of 1 staged, dequeue 7 from #2
+            log 15 mark #3 up to 11
+            log 16 mark #3 up to 13
+            log 17 dequeue 11 13 from #3
+            1/1 > get-ok 3: [9] [10] 'three' (rejected in a x1), 1 left
             1/1 > get-ok 4: 'four' (rejected in a x1), 0 left
         "#]]);
     assert_eq!(story.core.parts(), 0);
@@ -292,9 +302,9 @@ fn a_transaction_includes_the_dead_letters_of_its_rejections() {
         .skip()
         .say(1, 1, [Command::TxSelect, nack(1, false, false), publish("b", "three"), Command::TxCommit])
         .expect(expect![[r#"
-            log 5 staged 'three' for #2
-            log 6 staged 'one' (rejected in a x1) for #2
-            log 7 transaction of 2 staged, dequeue 3 from #1
+            log 7 staged 'three' for #3
+            log 8 staged 'one' (rejected in a x1) for #3
+            log 9 transaction of 2 staged, dequeue 4 from #2
             1/1 > tx.select-ok
             1/1 > tx.commit-ok
         "#]])
@@ -302,8 +312,9 @@ fn a_transaction_includes_the_dead_letters_of_its_rejections() {
         .evict()
         .say(1, 1, [nack(2, false, false), Command::TxCommit])
         .expect(expect![[r#"
-            log 8 staged 'two' (rejected in a x1) for #2
-            log 9 transaction of 1 staged, dequeue 4 from #1
+            log 10 transaction of 0 staged, reject 5 in #2
+            log 11 staged 'two' (rejected in a x1) for #3
+            log 12 transaction of 1 staged, dequeue 5 from #2
             1/1 > tx.commit-ok
         "#]]);
 }

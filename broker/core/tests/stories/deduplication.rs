@@ -82,14 +82,14 @@ fn a_queue_drops_duplicates_of_the_messages_that_it_holds() {
         .say(1, 1, [keyed("a", "k", "one"), keyed("a", "k", "two"), keyed("a", "l", "three"), publish("a", "four")])
         .say(1, 1, [publish("a", "five"), keyed_to("", "a", "k", "six", "mandatory")])
         .expect(expect![[r#"
-            log 1 declare queue a durable
+            log 2 declare queue a durable
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
             1/1 > confirm.select-ok
-            log 2 publish 'one' to #1
-            log 3 publish 'three' to #1
-            log 4 publish 'four' to #1
+            log 3 publish 'one' to #2
+            log 4 publish 'three' to #2
+            log 5 publish 'four' to #2
             1/1 > confirm up to 4
-            log 5 publish 'five' to #1
+            log 6 publish 'five' to #2
             1/1 > confirm up to 6
         "#]]);
     // A delivered message keeps its key until it is acknowledged.
@@ -99,15 +99,15 @@ fn a_queue_drops_duplicates_of_the_messages_that_it_holds() {
         .say(1, 1, [get("a", ""), ack(2)])
         .say(1, 1, [keyed("a", "k", "nine")])
         .expect(expect![[r#"
-            log 6 discard
+            log 7 mark #2 up to 3
             1/1 > get-ok 1: 'one', 3 left
             1/1 > confirm 7
-            log 7 discard
-            log 8 requeue 2 in #1
+            log 8 discard
+            log 9 requeue 3 in #2
             1/1 > confirm 8
-            log 9 dequeue 2 from #1
+            log 10 dequeue 3 from #2
             1/1 > get-ok 2: 'one' redelivered x1, 3 left
-            log 10 publish 'nine' to #1
+            log 11 publish 'nine' to #2
             1/1 > confirm 9
         "#]]);
     all_agree(&mut story);
@@ -119,9 +119,9 @@ fn the_parts_of_a_large_duplicate_are_dropped() {
     let mut story = story();
     story.say(1, 1, [knowing("a", &[]), select(), part("la"), keyed("a", "k", "rge")]).skip();
     story.say(1, 1, [part("du"), part("pli"), keyed("a", "k", "cate")]).expect(expect![[r#"
-        log 4 part 'du'
-        log 5 part 'pli'
-        log 6 discard 4 5
+        log 5 part 'du'
+        log 6 part 'pli'
+        log 7 discard 5 6
         1/1 > confirm 2
     "#]]);
     assert_eq!((story.core.parts(), story.core.unclaimed_parts().len()), (1, 0));
@@ -136,20 +136,23 @@ fn a_client_can_republish_a_message_immediately_after_settling_it() {
     let dies = [("x-dead-letter-exchange", text_value("")), ("x-dead-letter-routing-key", text_value("dead"))];
     story.say(1, 1, [knowing("a", &dies), declare("dead", ""), keyed("a", "k", "1")]).skip();
     story.say(1, 1, [get("a", ""), ack(1), keyed("a", "k", "2"), keyed("a", "k", "3")]).expect(expect![[r#"
-        log 4 publish '2' to #1
-        log 5 dequeue 3 from #1
+        log 5 mark #2 up to 4
+        log 6 publish '2' to #2
+        log 7 dequeue 4 from #2
         1/1 > get-ok 1: '1', 0 left
     "#]]);
     story.say(1, 1, [get("a", ""), nack(2, false, false), keyed("a", "k", "4"), keyed("a", "k", "5")]);
     story.expect(expect![[r#"
-        log 6 publish '4' to #1
-        log 7 staged '2' (rejected in a x1) for #2
-        log 8 transaction of 1 staged, dequeue 4 from #1
+        log 8 mark #2 up to 6
+        log 9 publish '4' to #2
+        log 10 staged '2' (rejected in a x1) for #3
+        log 11 transaction of 1 staged, dequeue 6 from #2
         1/1 > get-ok 2: '2', 0 left
     "#]]);
     all_agree(&mut story);
     story.say(1, 1, [get("a", ""), nack(3, false, true), keyed("a", "k", "6")]).expect(expect![[r#"
-        log 11 requeue 6 in #1
+        log 14 mark #2 up to 9
+        log 15 requeue 9 in #2
         1/1 > get-ok 3: '4', 0 left
     "#]]);
     all_agree(&mut story);
@@ -194,28 +197,29 @@ fn a_queue_with_a_cache_remembers_keys_after_their_messages_are_removed() {
         .wait(10)
         .say(1, 1, [identified(2, Some(20), "4"), identified(1, None, "5")])
         .expect(expect![[r#"
-            log 1 declare queue a durable
-            log 2 it is 1000000
-            log 3 publish '1' to #1
-            log 4 dequeue 3 from #1
+            log 2 declare queue a durable
+            log 3 it is 1000000
+            log 4 publish '1' to #2
+            log 5 mark #2 up to 4
+            log 6 dequeue 4 from #2
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
             1/1 > get-ok 1: '1', 0 left
-            log 5 publish 'another header says nothing' to #1
-            log 6 publish '3' to #1
-            log 7 it is 1000010
-            log 8 publish '4' to #1
+            log 7 publish 'another header says nothing' to #2
+            log 8 publish '3' to #2
+            log 9 it is 1000010
+            log 10 publish '4' to #2
         "#]]);
     all_agree(&mut story);
     story.say(1, 1, [identified(3, None, "6"), purge("a")]).skip();
     story.say(1, 1, [identified(1, None, "7"), identified(3, None, "8"), identified(2, None, "9")]).expect(expect![[
         r#"
-        log 13 publish '7' to #1
-        log 14 publish '9' to #1
+        log 15 publish '7' to #2
+        log 16 publish '9' to #2
     "#
     ]]);
     story.wait(100).say(1, 1, [identified(2, None, "10")]).expect(expect![[r#"
-        log 15 it is 1000110
-        log 16 publish '10' to #1
+        log 17 it is 1000110
+        log 18 publish '10' to #2
     "#]]);
     all_agree(&mut story);
 }
@@ -229,19 +233,19 @@ fn an_exchange_drops_what_it_has_seen() {
         .say(1, 1, [seen("k", "nobody"), bind("a", "x", "")])
         .say(1, 1, [seen("k", "known"), seen("l", "one"), seen("l", "two"), publish_to("x", "", "three")])
         .expect(expect![[r#"
-            log 1 declare x-message-deduplication exchange x durable
-            log 2 declare queue a durable
+            log 2 declare x-message-deduplication exchange x durable
+            log 3 declare queue a durable
             1/1 > exchange.declare-ok
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
             1/1 > confirm.select-ok
-            log 3 seen alone by x until 1000100
-            log 4 bind #2 to x by ''
+            log 4 seen alone by x until 1000100
+            log 5 bind #3 to x by ''
             1/1 > return 312 NO_ROUTE: 'nobody'
             1/1 > queue.bind-ok
             1/1 > confirm 1
-            log 5 seen by x until 1000100
-            log 6 publish 'one' to #2
-            log 7 publish 'three' to #2
+            log 6 seen by x until 1000100
+            log 7 publish 'one' to #3
+            log 8 publish 'three' to #3
             1/1 > return 312 NO_ROUTE: 'known'
             1/1 > confirm 2
             1/1 > return 312 NO_ROUTE: 'two'
@@ -250,19 +254,20 @@ fn an_exchange_drops_what_it_has_seen() {
     all_agree(&mut story);
     story.say(1, 1, [get("a", "no-ack"), seen("m", "four"), seen("k", "five"), seen("m", "six")]).expect(expect![[
         r#"
-        log 10 seen by x until 1000100
-        log 11 publish 'four' to #2
+        log 11 mark #3 up to 7
         log 12 seen by x until 1000100
-        log 13 publish 'five' to #2
-        log 14 dequeue 6 from #2
-        1/1 > get-ok 1: 'one', 1 left
+        log 13 publish 'four' to #3
+        log 14 seen by x until 1000100
+        log 15 publish 'five' to #3
         1/1 > return 312 NO_ROUTE: 'six'
         1/1 > confirm up to 8
+        log 16 dequeue 7 from #3
+        1/1 > get-ok 1: 'one', 1 left
     "#
     ]]);
     story.wait(100).say(1, 1, [seen("m", "seven")]).expect(expect![[r#"
-        log 15 seen by x until 1000200
-        log 16 publish 'seven' to #2
+        log 17 seen by x until 1000200
+        log 18 publish 'seven' to #3
         1/1 > confirm 9
     "#]]);
     all_agree(&mut story);
@@ -290,9 +295,9 @@ fn any_exchange_type_can_deduplicate_without_affecting_other_exchanges() {
     ];
     story.say(2, 1, topology).skip();
     story.say(2, 1, [keyed_to("y", "k", "1", "one", ""), keyed_to("y", "k", "1", "two", "")]).expect(expect![[r#"
-        log 12 seen by x until 0
-        log 13 publish 'one' to #6 #7
-        log 14 publish 'two' to #7 #8
+        log 13 seen by x until 0
+        log 14 publish 'one' to #7 #8
+        log 15 publish 'two' to #8 #9
     "#]]);
     all_agree(&mut story);
     story.administer([delete_vhost("shop")]);
@@ -327,7 +332,7 @@ fn after_a_failover_the_retry_is_dropped() {
     story.say(1, 1, [keyed("a", "k", "one"), keyed_to("x", "", "k", "one", "")]).skip();
     let mut next = story.restarted();
     next.say(1, 1, [select(), keyed("a", "k", "one"), keyed_to("x", "", "k", "one", "")]).expect(expect![[r#"
-        log 8 discard
+        log 9 discard
         1/1 > confirm.select-ok
         1/1 > confirm up to 2
     "#]]);
@@ -369,20 +374,21 @@ fn a_transaction_is_checked_for_duplicates_at_its_commit() {
     // Another client publishes the same key before the commit.
     story.say(2, 1, [seen("k", "5"), publish("b", "6")]).skip();
     story.say(1, 1, [TxCommit]).expect(expect![[r#"
-        log 8 publish '1' to #1
+        log 9 publish '1' to #2
         1/1 > return 312 NO_ROUTE: '3'
         1/1 > return 312 NO_ROUTE: '4'
         1/1 > tx.commit-ok
     "#]]);
     // A transaction can reuse the key of a message that it acknowledges.
     story.say(1, 1, [get("a", ""), keyed("a", "k", "7"), ack(1), TxCommit]).expect(expect![[r#"
-        log 9 staged '7' for #1
-        log 10 transaction of 1 staged, dequeue 8 from #1
+        log 10 mark #2 up to 9
+        log 11 staged '7' for #2
+        log 12 transaction of 1 staged, dequeue 9 from #2
         1/1 > get-ok 1: '1', 0 left
         1/1 > tx.commit-ok
     "#]]);
     story.say(1, 1, [keyed("a", "k", "8"), TxCommit]).expect(expect![[r#"
-        log 11 discard
+        log 13 discard
         1/1 > tx.commit-ok
     "#]]);
     all_agree(&mut story);
@@ -395,10 +401,10 @@ fn a_duplicate_in_a_transaction_waits_for_its_original() {
     story.say(2, 1, [keyed("a", "k", "one")]).say(1, 1, [keyed("a", "k", "two"), TxCommit]).skip();
     let last = story.core.last_index().0;
     story.commit_to(last, last - 1).expect(expect![[r#"
-        committed 3, confirmable 2
+        committed 4, confirmable 3
     "#]]);
     story.commit_to(last, last).expect(expect![[r#"
-        committed 3, confirmable 3
+        committed 4, confirmable 4
         1/1 > tx.commit-ok
     "#]]);
 }
@@ -411,21 +417,24 @@ fn a_duplicate_dead_letter_is_dropped() {
     story.say(1, 1, [knowing("a", &dies), declare("b", ""), remembering(9, &[]), bind("b", "x", "")]);
     story.say(1, 1, [knowing("own", &back), keyed("a", "k", "1"), keyed("own", "k", "2")]).skip();
     story.say(1, 1, [get("a", "")]).say(1, 1, [nack(1, false, false)]).expect(expect![[r#"
+        log 9 mark #2 up to 7
         1/1 > get-ok 1: '1', 0 left
-        log 8 staged '1' (rejected in a x1) for #2
-        log 9 seen by x until 0
-        log 10 transaction of 1 staged, dequeue 6 from #1
+        log 10 staged '1' (rejected in a x1) for #3
+        log 11 seen by x until 0
+        log 12 transaction of 1 staged, dequeue 7 from #2
     "#]]);
     story.say(1, 1, [keyed("a", "k", "3"), get("a", "")]).say(1, 1, [nack(2, false, false)]).expect(expect![[r#"
-        log 11 publish '3' to #1
+        log 13 publish '3' to #2
+        log 14 mark #2 up to 13
         1/1 > get-ok 2: '3', 0 left
-        log 12 dequeue 11 from #1
+        log 15 dequeue 13 from #2
     "#]]);
     // A message that is dead-lettered to its own queue is not a duplicate of itself.
     story.say(1, 1, [get("own", "")]).say(1, 1, [nack(3, false, false)]).expect(expect![[r#"
+        log 16 mark #6 up to 8
         1/1 > get-ok 3: '2', 0 left
-        log 13 staged '2' (rejected in own x1) for #5
-        log 14 transaction of 1 staged, dequeue 7 from #5
+        log 17 staged '2' (rejected in own x1) for #6
+        log 18 transaction of 1 staged, dequeue 8 from #6
     "#]]);
     all_agree(&mut story);
 }
@@ -439,14 +448,15 @@ fn the_key_of_a_message_refused_by_a_full_queue_is_not_remembered() {
     let seen = |key: &str, body: &str| keyed_to("x", "", key, body, "");
     story.say(1, 1, [seen("k", "1"), seen("l", "2"), seen("k", "3"), get("a", "no-ack")]).say(1, 1, [seen("l", "2")]);
     story.expect(expect![[r#"
-        log 4 seen by x until 0
-        log 5 publish '1' to #1
-        log 6 dequeue 5 from #1
+        log 5 seen by x until 0
+        log 6 publish '1' to #2
+        log 7 mark #2 up to 6
+        log 8 dequeue 6 from #2
         1/1 > refuse 2
         1/1 > get-ok 1: '1', 0 left
         1/1 > confirm up to 3
-        log 7 seen by x until 0
-        log 8 publish '2' to #1
+        log 9 seen by x until 0
+        log 10 publish '2' to #2
         1/1 > confirm 4
     "#]]);
     all_agree(&mut story);
@@ -471,7 +481,7 @@ fn the_keys_of_an_unreplicated_queue_are_not_replicated() {
         assert!(!story.core.snapshot_topology().iter().any(|piece| matches!(piece, BasePiece::Keys { .. })));
         // The old primary becomes a backup, and applies the new primary's purge of the queue.
         let mut own = story.own();
-        let purge = Record::Purge { queue: QueueId(Index(2)), up_to: last, except: Vec::new() };
+        let purge = Record::Purge { queue: QueueId(Index(3)), up_to: last, except: Vec::new() };
         own.apply(last.next(), &purge).unwrap();
         own.assert_consistent();
         assert_eq!(own.remembered_keys(), 0);
@@ -532,47 +542,14 @@ fn valid_deduplication_arguments_are_accepted() {
     story.say(1, 1, [declare_with("a", "", arguments(&[("x-message-deduplication", FieldValue::Bool(false))]))]);
     story.say(1, 1, [declare("a", ""), keyed("a", "k", "1"), keyed("a", "k", "2")]);
     story.expect(expect![[r#"
-        log 1 declare x-message-deduplication exchange x
+        log 2 declare x-message-deduplication exchange x
         1/1 > exchange.declare-ok
         1/1 > exchange.declare-ok
-        log 2 declare queue a
+        log 3 declare queue a
         1/1 > queue.declare-ok a, 0 messages, 0 consumers
-        log 3 publish '1' to #2
-        log 4 publish '2' to #2
+        log 4 publish '1' to #3
+        log 5 publish '2' to #3
         1/1 > queue.declare-ok a, 0 messages, 0 consumers
-    "#]]);
-}
-
-/// Replicas of an earlier version would keep both messages.
-#[test]
-fn deduplication_needs_cluster_version_3() {
-    let mut core = Core::new(1);
-    core.set_cluster_version(2);
-    core.promote(&mut Outputs::default());
-    let mut story = Story::with(core);
-    story.say(1, 1, [knowing("a", &[])]).say(1, 1, [remembering(5, &[])]);
-    story.say(1, 1, [exchange_with("y", "topic", "", arguments(&[KNOWS, number("x-cache-size", 5)]))]);
-    story.expect(expect![[r#"
-        1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-message-deduplication' for queue 'a' in vhost '/': deduplication needs cluster version 3; upgrade all replicas first (50,10)
-        1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'type' for exchange 'x' in vhost '/': deduplication needs cluster version 3; upgrade all replicas first (40,10)
-        1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-message-deduplication' for exchange 'y' in vhost '/': deduplication needs cluster version 3; upgrade all replicas first (40,10)
-    "#]]);
-    // If an earlier version accepted and ignored the argument, the queue still does not deduplicate.
-    let old = arguments(&[KNOWS]);
-    let mut log = Story::with(promoted(Core::new(1)));
-    log.say(1, 1, [declare("a", "durable")]);
-    let (index, mut record) = log.log.remove(0);
-    if let Record::QueueDeclare(spec) = &mut record {
-        spec.arguments = old;
-    }
-    let mut core = Core::new(1);
-    core.apply(index, &record).unwrap();
-    let mut story = Story::with(promoted(core));
-    story.say(1, 1, [keyed("a", "k", "1"), keyed("a", "k", "2"), knowing("a", &[])]).commit().expect(expect![[r#"
-        log 2 publish '1' to #1
-        log 3 publish '2' to #1
-        committed 3, confirmable 3
-        1/1 > channel.close 406 PRECONDITION_FAILED - inequivalent arg 'x-message-deduplication' for queue 'a' in vhost '/': received 'true' but current is 'false'; it was declared before all replicas supported the argument: delete it and declare it again (50,10)
     "#]]);
 }
 
@@ -586,7 +563,7 @@ fn a_message_that_a_link_brings_back_is_a_duplicate_only_of_a_ready_message() {
     let ready = |story: &Story| story.core.queue_stats()[0].ready;
     for size in [None, Some(("x-cache-size", 10_i32.into()))] {
         let rules: Vec<_> = [("x-message-deduplication", true.into())].into_iter().chain(size).collect();
-        let mut story = marked_story();
+        let mut story = story();
         story.say(1, 1, [declare_with("q", "durable", arguments(&rules)), message(), get("q", "")]);
         assert_eq!(ready(story.say(1, 1, [message()])), 0, "an application's header has no effect");
         assert_eq!(ready(story.say(link, 1, [message(), message()])), 1);

@@ -21,7 +21,7 @@ fn delaying(name: &str, kind: &str, flags: &str, more: &[(&str, FieldValue)]) ->
 
 /// The delayed direct exchange `x` (record 2), to which queue `q` (record 3) is bound by `k`.
 fn delayed_story() -> Story {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [delaying("x", "direct", "durable", &[]), declare("q", "durable"), bind("q", "x", "k")]).skip();
     story
 }
@@ -114,7 +114,7 @@ fn routing_uses_the_bindings_at_the_time_of_the_release() {
 
 #[test]
 fn the_alternate_exchange_gets_only_what_is_unroutable_at_the_release() {
-    let mut story = marked_story();
+    let mut story = story();
     let exchange = delaying("x", "topic", "", &[("alternate-exchange", text_value("amq.fanout"))]);
     story.say(
         1,
@@ -245,7 +245,7 @@ fn records_that_separate_an_exchange_from_its_queue_are_errors() {
 
 #[test]
 fn due_messages_wait_for_room_in_a_full_queue_also_through_a_failover() {
-    let mut story = marked_story();
+    let mut story = story();
     let limit = arguments(&[("x-max-length", FieldValue::I32(2)), ("x-overflow", text_value("reject-publish"))]);
     story.say(1, 1, [delaying("x", "fanout", "", &[]), declare_with("q", "", limit), bind("q", "x", "")]);
     story.say(1, 1, ["a", "b", "c", "d"].map(|body| after(10, body))).wait(11);
@@ -267,7 +267,7 @@ fn rejecting(name: &str, length: i32) -> Command {
 
 #[test]
 fn messages_that_wait_for_one_full_queue_do_not_delay_those_for_another() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [delaying("x", "direct", "", &[]), rejecting("stuck", 1), rejecting("q", 1)]);
     story.say(1, 1, [bind("stuck", "x", "s"), bind("q", "x", "k")]);
     story.say(1, 1, vec![publish_with("x", "s", "", "", &delay(10)); 4 * MAX_DEAD_LETTERS_PER_STEP]);
@@ -290,7 +290,7 @@ fn messages_that_wait_for_one_full_queue_do_not_delay_those_for_another() {
 #[test]
 fn the_routing_of_blocked_messages_counts_towards_a_slice() {
     const QUEUES: usize = 200;
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [delaying("x", "fanout", "", &[]), rejecting("full", 0), bind("full", "x", "")]);
     let names = (0..QUEUES).map(|number| format!("q{number}"));
     story.say(1, 1, names.flat_map(|name| [declare(&name, ""), bind(&name, "x", "")]));
@@ -308,7 +308,7 @@ fn the_routing_of_blocked_messages_counts_towards_a_slice() {
 
 #[test]
 fn deleting_the_exchange_deletes_its_messages_even_amid_their_release() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [delaying("x", "direct", "", &[]), declare("q", ""), bind("q", "x", "k")]);
     story.say(1, 1, [part("one"), part("two"), after(10, "large"), after(10, "small"), after(900, "later")]);
     story.evict().hold_parts().wait(11).answer_parts().say(1, 1, [delete_exchange("x", "")]).answer_parts();
@@ -321,7 +321,7 @@ fn deleting_the_exchange_deletes_its_messages_even_amid_their_release() {
 #[test]
 fn an_auto_delete_exchange_follows_its_last_message() {
     for removal in [unbind("q", "x", "k"), delete("q", "")] {
-        let mut story = marked_story();
+        let mut story = story();
         story.say(1, 1, [delaying("x", "direct", "auto-delete", &[]), declare("q", ""), bind("q", "x", "k")]);
         story.say(1, 1, [part("one"), part("two"), after(10, "large"), after(10, "small"), after(900, "later")]);
         story.evict().hold_parts().wait(11).answer_parts().say(1, 1, [removal]).answer_parts();
@@ -337,7 +337,7 @@ fn an_auto_delete_exchange_follows_its_last_message() {
 
 #[test]
 fn deleting_the_virtual_host_deletes_its_messages() {
-    let mut story = marked_story();
+    let mut story = story();
     story.administer([add_vhost("shop")]).enter(1, "+admin", "shop");
     story.say(1, 1, [delaying("x", "direct", "", &[]), after(10, "a"), after(900, "b")]);
     let in_shop = |core: &Core| core.delayed_messages(&short("shop"), &short("x"));
@@ -348,7 +348,7 @@ fn deleting_the_virtual_host_deletes_its_messages() {
 
 #[test]
 fn the_internal_queue_is_invisible() {
-    let mut story = marked_story();
+    let mut story = story();
     let one_queue = AdminCommand::SetLimit { of: LimitOf::Vhost(short("/")), limit: Limit::MaxQueues, value: Some(1) };
     let strict = |name, priority| {
         policy(
@@ -379,7 +379,7 @@ fn the_internal_queue_is_invisible() {
 
 #[test]
 fn a_delayed_exchange_can_hash_or_deduplicate_at_the_release() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [delaying("x", "x-consistent-hash", "", &[]), declare("q", ""), declare("r", "")]);
     story.say(1, 1, [bind("q", "x", "1"), bind("r", "x", "1")]).skip().say(1, 1, [bind("q", "x", "k")]).expect(
         expect![[r#"
@@ -402,9 +402,6 @@ fn a_delayed_exchange_can_hash_or_deduplicate_at_the_release() {
 
 #[test]
 fn bad_declarations_are_refused() {
-    story().say(1, 1, [delaying("x", "direct", "", &[])]).expect(expect![[r#"
-        1/1 > channel.close 406 PRECONDITION_FAILED - exchange 'x' in vhost '/': type 'x-delayed-message' needs cluster version 4, and this cluster is at version 3; upgrade all replicas first (40,10)
-    "#]]);
     let mut story = delayed_story();
     let declarations = [
         exchange("y", TYPE, ""),

@@ -1,6 +1,6 @@
 //! Delayed retry.
 
-use understudy_core::{AdminRequest, Command, MESSAGES_PER_SLICE, Outputs};
+use understudy_core::{AdminCommand, Command, MESSAGES_PER_SLICE, Outputs};
 use understudy_protocol::FieldValue;
 use understudy_record::{Index, QueueId};
 
@@ -11,8 +11,7 @@ pub(crate) fn retry(kind: &str, min_ms: i32) -> Vec<(&'static str, FieldValue)> 
 }
 
 pub(crate) fn queue_with(settings: &[(&str, FieldValue)]) -> Story {
-    let mut story = marked_story();
-    story.core.set_cluster_version(6);
+    let mut story = story();
     story.say(1, 1, [declare_with("q", "durable", arguments(settings))]).skip();
     story
 }
@@ -174,14 +173,14 @@ fn an_administrator_can_end_a_delay_for_every_primary() {
     let (story, mut out) = (&mut holding(&retry("failed", 1000)), Outputs::default());
     story.close_connection(2);
     let waiting = story.core.waiting_retries(id(story), Index(0), 9);
-    let request = AdminRequest::RetryNow { vhost: short("/"), queue: short("q"), messages: vec![waiting[0].message] };
-    story.core.handle_admin(request, &mut out).unwrap();
+    let request = AdminCommand::RetryNow { vhost: short("/"), queue: short("q"), messages: vec![waiting[0].message] };
+    story.core.administer(request, &mut out).unwrap();
     assert_eq!(depth(story.end_step(out)), [1, 0, 0]);
     assert_eq!(delivered(story.failed_over(story.replica(), 0).say(3, 1, [consume("q", "d", "")])), "d:a+1");
 }
 
 #[test]
-fn a_policy_enables_retry_from_cluster_version_6() {
+fn a_policy_enables_retry() {
     let definition = [
         ("delayed-retry-type", text_value("all")),
         ("delayed-retry-min", 50.into()),
@@ -190,8 +189,6 @@ fn a_policy_enables_retry_from_cluster_version_6() {
     let story = &mut holding(&[]);
     assert_eq!(depth(story.administer([policy("p", "", 0, &definition)]).say(2, 1, [reject(1)])), [0, 0, 1]);
     assert_eq!(delivered(story.wait(76)), "c:a+1");
-    let text = marked_story().administer([policy("p", "", 0, &definition)]).take_text();
-    assert!(text.contains("delayed-retry-type needs cluster version 6"), "{text}");
 }
 
 #[test]

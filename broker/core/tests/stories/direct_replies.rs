@@ -74,7 +74,7 @@ fn direct_reply_to_needs_exactly_one_no_ack_consumer_on_the_channel() {
         .say(5, 1, [declare("amq.rabbitmq.reply-to.nobody", "passive")])
         .say(6, 1, [consume(PSEUDO_QUEUE, "c", "no-ack"), consume("work", "c", "")])
         .expect(expect![[r#"
-            log 1 declare queue work
+            log 2 declare queue work
             1/1 > queue.declare-ok work, 0 messages, 0 consumers
             1/1 > channel.close 406 PRECONDITION_FAILED - fast reply consumer does not exist (60,40)
             2/1 > channel.close 406 PRECONDITION_FAILED - reply consumer cannot acknowledge (60,20)
@@ -97,9 +97,9 @@ fn the_consume_ok_comes_first() {
     let name = reply_name(&story);
     story.say(2, 1, [publish(&name, "early")]).commit();
     expect![[r#"
-        log 2 declare queue slow
-        log 3 publish 'ask' to #1
-        committed 3, confirmable 3
+        log 3 declare queue slow
+        log 4 publish 'ask' to #2
+        committed 4, confirmable 4
         1/1 > queue.declare-ok slow, 0 messages, 0 consumers
         1/1 > consume-ok c
         1/1 > deliver 1 to c: 'early'
@@ -162,7 +162,7 @@ fn replies_whose_caller_has_gone_are_counted_unless_they_are_returned() {
 
 #[test]
 fn replies_that_a_sessions_queue_drops_are_counted() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(2, 1, [declare("work", "")]);
     crate::sessions::attach(&mut story, 1, "guest", 1);
     story.say(1, 1, [crate::sessions::start(0), consume(PSEUDO_QUEUE, "c", "no-ack"), request("work", "ask")]);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use understudy_core::{AdminRequest, ChannelId, Command, ConnectionId, DiskLevel, Outputs, RunLimits, STREAMS_SINCE};
+use understudy_core::{AdminCommand, ChannelId, Command, ConnectionId, DiskLevel, Outputs, RunLimits};
 use understudy_protocol::FieldValue;
 use understudy_protocol::stream::OFFSET;
 use understudy_record::{BacklogCursor, Index};
@@ -18,7 +18,7 @@ fn record_of(story: &Story, text: &str) -> Index {
 
 fn give_up(story: &mut Story, record: Index) -> &mut Story {
     let mut out = Outputs::default();
-    assert_eq!(story.core.handle_admin(AdminRequest::GiveUp { records: vec![record] }, &mut out), Ok(true));
+    assert_eq!(story.core.administer(AdminCommand::GiveUp { records: vec![record] }, &mut out), Ok(true));
     assert_eq!(story.core.uses_of(&[record]), []);
     story.end_step(out)
 }
@@ -30,7 +30,7 @@ fn expiring() -> [(&'static str, FieldValue); 3] {
 
 /// The second of three messages in `q` is unreadable.
 fn damaged(fields: &[(&str, FieldValue)]) -> (Story, Index) {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [declare_with("q", "durable", arguments(fields)), declare("other", "durable")]);
     story.say(1, 1, ["one", "two", "three"].map(|body| publish("q", body))).evict();
     let record = record_of(&story, "two");
@@ -70,7 +70,7 @@ fn dead_letters_continue_after_an_unreadable_one_is_given_up() {
 
 #[test]
 fn a_part_stands_for_its_message() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [declare("q", "durable"), part("head"), publish("q", "tail"), publish("q", "next")]);
     let record = record_of(&story, "head");
     assert_eq!(Vec::from_iter(story.core.uses_of(&[record]).into_iter().map(|it| it.queue)), [short("q")]);
@@ -80,7 +80,7 @@ fn a_part_stands_for_its_message() {
 #[test]
 fn only_the_readers_of_an_unreadable_block_wait_and_its_offsets_outlive_it() {
     for (text, offsets) in [("0015", 10..20), ("0031", 31..32)] {
-        let mut story = marked_story();
+        let mut story = story();
         declare_stream(&mut story, &[]);
         append(&mut story, 0..35);
         let record = record_of(story.evict(), text);
@@ -99,7 +99,7 @@ fn only_the_readers_of_an_unreadable_block_wait_and_its_offsets_outlive_it() {
 
 #[test]
 fn without_room_only_commands_that_add_messages_wait() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [declare("q", "durable")]).say(2, 1, [Command::TxSelect, publish("q", "m")]).say(
         3,
         1,
@@ -119,7 +119,7 @@ fn without_room_only_commands_that_add_messages_wait() {
 
 #[test]
 fn packing_waits_for_the_end_of_an_alarm() {
-    let mut story = marked_story();
+    let mut story = story();
     declare_stream(&mut story, &[]);
     story.core.set_disk_room(u64::MAX, u64::MAX, DiskLevel::Critical);
     append(&mut story, 0..30);
@@ -132,7 +132,7 @@ fn packing_waits_for_the_end_of_an_alarm() {
 /// Their messages may be what keeps a segment, and with it the alarm.
 #[test]
 fn in_a_critical_alarm_dead_letters_move_only_as_fast_as_their_target_is_drained() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [declare_with("q", "durable", arguments(&expiring())), declare("other", "durable")]);
     story.say(1, 1, (0..2000).map(|_| publish("q", "m"))).core.set_disk_room(0, u64::MAX, DiskLevel::Critical);
     let moved = lengths(&story.wait(500).wait(500).core)[1];
@@ -143,15 +143,15 @@ fn in_a_critical_alarm_dead_letters_move_only_as_fast_as_their_target_is_drained
 
 #[test]
 fn a_message_that_is_still_in_memory_is_not_given_up() {
-    let mut story = marked_story();
+    let mut story = story();
     let records = vec![record_of(story.say(1, 1, [declare("q", "durable"), publish("q", "one")]), "one")];
-    assert_eq!(story.core.handle_admin(AdminRequest::GiveUp { records }, &mut Outputs::default()), Ok(false));
+    assert_eq!(story.core.administer(AdminCommand::GiveUp { records }, &mut Outputs::default()), Ok(false));
     assert_eq!(drain(&mut story, "q"), ["one"]);
 }
 
 #[test]
 fn a_transaction_that_cannot_fit_is_refused_with_both_sizes() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [declare("q", "durable"), Command::TxSelect, publish("q", &"m".repeat(3000))]);
     story.core.set_disk_room(100, 2000, DiskLevel::Normal);
     let text = story.skip().say(1, 1, [Command::TxCommit]).take_text();
@@ -161,7 +161,7 @@ fn a_transaction_that_cannot_fit_is_refused_with_both_sizes() {
 
 #[test]
 fn a_large_dead_letter_begins_only_if_it_fits_and_then_ends() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [declare_with("q", "durable", arguments(&expiring())), declare("other", "durable")]);
     story.say(1, 1, [part(&"a".repeat(3000)), part(&"b".repeat(3000)), publish("q", "tail")]);
     story.core.set_disk_room(100, 5000, DiskLevel::Normal);
@@ -176,7 +176,7 @@ fn a_large_dead_letter_begins_only_if_it_fits_and_then_ends() {
 /// Two queues have every message, and a third has only the oldest.
 #[test]
 fn queues_pass_through_their_backlogs_in_step() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, ["a", "b", "c"].map(|name| declare(name, "durable"))).say(1, 1, [publish("c", "old")]);
     story.say(1, 1, ["a", "b"].map(|name| bind(name, "amq.fanout", "")));
     story.say(
@@ -204,8 +204,7 @@ fn queues_pass_through_their_backlogs_in_step() {
 /// Their runs are more than one round can hold, and more than the cache of blocks.
 #[test]
 fn slow_streams_are_packed_with_one_read_of_each_message() {
-    let (mut story, names) = (marked_story(), Vec::from_iter((0..150).map(|number| format!("s{number}"))));
-    story.core.set_cluster_version(STREAMS_SINCE);
+    let (mut story, names) = (story(), Vec::from_iter((0..150).map(|number| format!("s{number}"))));
     let (kind, body) = (|| arguments(&[("x-queue-type", text_value("stream"))]), "m".repeat(60_000));
     story.say(1, 1, names.iter().map(|name| declare_with(name, "durable", kind()))).say(1, 1, [Command::TxSelect]);
     let add = |story: &mut Story| {
@@ -228,7 +227,7 @@ fn slow_streams_are_packed_with_one_read_of_each_message() {
 
 #[test]
 fn packing_waits_for_an_unreadable_message_without_delaying_other_streams() {
-    let mut story = marked_story();
+    let mut story = story();
     declare_stream(&mut story, &[]);
     let small = [("x-queue-type", text_value("stream")), ("x-stream-max-segment-size-bytes", FieldValue::I32(60))];
     story.say(1, 1, [declare_with("t", "durable", arguments(&small))]);

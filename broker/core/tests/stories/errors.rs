@@ -201,23 +201,22 @@ fn hard_errors_close_the_connection() {
     let commands = [
         Command::BasicQos { prefetch_size: 1, prefetch_count: 0, global: false },
         Command::BasicRecover { requeue: false },
-        declare_with("s", "", arguments(&[("x-queue-type", text_value("stream"))])),
     ];
     expect![[r#"
         connection.close 540 NOT_IMPLEMENTED - prefetch_size!=0 (1) (60,10)
         connection.close 540 NOT_IMPLEMENTED - requeue=false (60,110)
-        connection.close 540 NOT_IMPLEMENTED - queue 's' in vhost '/': streams need cluster version 5; upgrade all replicas first (50,10)
-    "#]].assert_eq(&refusals(commands));
+    "#]]
+    .assert_eq(&refusals(commands));
 }
 
 #[test]
 fn a_close_waits_for_the_replies_before_it() {
     let mut story = uncommitted_story();
     story.say(1, 1, [declare("a", ""), declare("b", "passive"), declare("c", "")]).expect(expect![[r#"
-        log 1 declare queue a
+        log 2 declare queue a
     "#]]);
     story.commit().expect(expect![[r#"
-        committed 1, confirmable 1
+        committed 2, confirmable 2
         1/1 > queue.declare-ok a, 0 messages, 0 consumers
         1/1 > channel.close 404 NOT_FOUND - no queue 'b' in vhost '/' (50,10)
     "#]]);
@@ -236,9 +235,9 @@ fn a_failed_connection_requeues_deliveries_and_keeps_its_queues_until_it_closes(
         .say(1, 1, [ack(1)])
         .close_connection(1)
         .expect(expect![[r#"
-            log 4 requeue 3 in #2
+            log 6 requeue 4 in #3
             1/2 > connection.close 530 NOT_ALLOWED - attempt to reuse consumer tag 'd' (60,20)
-            log 5 delete queue #1
+            log 7 delete queue #2
         "#]]);
 }
 

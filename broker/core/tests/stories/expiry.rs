@@ -30,30 +30,31 @@ fn the_shorter_of_the_message_ttl_and_the_queue_ttl_applies() {
         .say(1, 1, [publish("b", "four"), passing("b", "five", "+60")])
         .wait(9)
         .expect(expect![[r#"
-            log 1 declare queue a durable
-            log 2 declare queue b durable
+            log 2 declare queue a durable
+            log 3 declare queue b durable
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
             1/1 > queue.declare-ok b, 0 messages, 0 consumers
-            log 3 it is 1000000
-            log 4 publish 'one' to #1
-            log 5 publish 'two' to #1
-            log 6 publish 'three' to #1
-            log 7 publish 'four' to #2
-            log 8 publish 'five' to #2
+            log 4 it is 1000000
+            log 5 publish 'one' to #2
+            log 6 publish 'two' to #2
+            log 7 publish 'three' to #2
+            log 8 publish 'four' to #3
+            log 9 publish 'five' to #3
         "#]])
         .wait(1)
         .wait(39)
         .expect(expect![[r#"
-            log 9 dequeue 5 from #1
+            log 10 dequeue 6 from #2
         "#]])
         .wait(1)
         .wait(10)
         .expect(expect![[r#"
-            log 10 dequeue 4 6 from #1
-            log 11 dequeue 8 from #2
+            log 11 dequeue 5 7 from #2
+            log 12 dequeue 9 from #3
         "#]])
         .say(1, 1, [get("a", ""), get("b", "")])
         .expect(expect![[r#"
+            log 13 mark #3 up to 8
             1/1 > get-empty
             1/1 > get-ok 1: 'four', 0 left
         "#]]);
@@ -71,9 +72,9 @@ fn a_message_expires_at_any_position_in_the_queue() {
         .wait(2)
         .wait(3)
         .expect(expect![[r#"
-            log 7 dequeue 5 from #1
-            log 8 dequeue 6 from #1
-            log 9 dequeue 4 from #1
+            log 8 dequeue 6 from #2
+            log 9 dequeue 7 from #2
+            log 10 dequeue 5 from #2
         "#]]);
 }
 
@@ -84,10 +85,12 @@ fn an_expired_message_is_never_delivered() {
     story.say(1, 1, [declare("a", ""), passing("a", "one", "10"), publish("a", "two")]).commit().skip();
     story.core.set_time(understudy_core::Time { wall_ms: 1_000_010, steady: std::time::Duration::from_secs(2) });
     story.say(1, 1, [get("a", "no-ack"), consume("a", "c", "")]).commit().expect(expect![[r#"
-        log 5 dequeue 3 4 from #1
+        log 6 mark #2 up to 5
+        log 7 dequeue 4 from #2
+        committed 7, confirmable 7
+        log 8 dequeue 5 from #2
         1/1 > get-ok 1: 'two', 0 left
         1/1 > consume-ok c
-        committed 5, confirmable 5
     "#]]);
 }
 
@@ -96,17 +99,18 @@ fn a_message_with_a_ttl_of_zero_reaches_only_a_waiting_consumer() {
     story()
         .say(1, 1, [with("a", &[number("x-message-ttl", 0)]), publish("a", "one")])
         .expect(expect![[r#"
-            log 1 declare queue a durable
-            log 2 it is 1000000
-            log 3 publish 'one' to #1
+            log 2 declare queue a durable
+            log 3 it is 1000000
+            log 4 publish 'one' to #2
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
         "#]])
         .say(1, 1, [consume("a", "c", "")])
         .say(1, 1, [publish("a", "two")])
         .expect(expect![[r#"
-            log 4 dequeue 3 from #1
+            log 5 dequeue 4 from #2
             1/1 > consume-ok c
-            log 5 publish 'two' to #1
+            log 6 publish 'two' to #2
+            log 7 mark #2 up to 6
             1/1 > deliver 1 to c: 'two'
         "#]]);
 }
@@ -120,13 +124,13 @@ fn a_message_requeued_after_its_deadline_expires_immediately() {
         .wait(20)
         .say(1, 1, [cancel("c"), nack(0, true, true)])
         .expect(expect![[r#"
-            log 5 requeue 3 4 in #1
-            log 6 dequeue 3 from #1
+            log 7 requeue 4 5 in #2
+            log 8 dequeue 4 from #2
             1/1 > cancel-ok c
         "#]])
         .wait(10)
         .expect(expect![[r#"
-            log 7 dequeue 4 from #1
+            log 9 dequeue 5 from #2
         "#]]);
 }
 
@@ -142,20 +146,20 @@ fn expired_messages_are_dead_lettered() {
         .wait(10)
         .wait(10)
         .expect(expect![[r#"
-            log 7 it is 1000010
-            log 8 staged 'two' (expired in a x1) for #2
-            log 9 transaction of 1 staged, dequeue 5 from #1
-            log 10 it is 1000020
-            log 11 staged 'one' (expired in a x1) for #2
-            log 12 transaction of 1 staged, dequeue 4 from #1
+            log 8 it is 1000010
+            log 9 staged 'two' (expired in a x1) for #3
+            log 10 transaction of 1 staged, dequeue 6 from #2
+            log 11 it is 1000020
+            log 12 staged 'one' (expired in a x1) for #3
+            log 13 transaction of 1 staged, dequeue 5 from #2
         "#]])
         // The dead letter gets the target queue's TTL instead of its original one.
         .wait(89)
         .wait(1)
         .wait(10)
         .expect(expect![[r#"
-            log 13 dequeue 8 from #2
-            log 14 dequeue 11 from #2
+            log 14 dequeue 9 from #3
+            log 15 dequeue 12 from #3
         "#]]);
     assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
 }
@@ -179,22 +183,25 @@ fn a_message_is_retried_after_each_rejection() {
         .say(1, 1, [publish("wait", "two")])
         .wait(5)
         .expect(expect![[r#"
-            log 4 it is 1000000
-            log 5 staged 'one' (rejected in work x1) for #2
-            log 6 transaction of 1 staged, dequeue 3 from #1
-            log 7 staged 'one' (expired in wait x1, rejected in work x1) for #1
-            log 8 transaction of 1 staged, dequeue 5 from #2
+            log 6 it is 1000000
+            log 7 staged 'one' (rejected in work x1) for #3
+            log 8 transaction of 1 staged, dequeue 4 from #2
+            log 9 staged 'one' (expired in wait x1, rejected in work x1) for #2
+            log 10 transaction of 1 staged, dequeue 7 from #3
+            log 11 mark #2 up to 9
             1/1 > deliver 2 to c: 'one' (expired in wait x1, rejected in work x1)
-            log 9 it is 1000005
-            log 10 staged 'one' (rejected in work x2, expired in wait x1) for #2
-            log 11 transaction of 1 staged, dequeue 7 from #1
-            log 12 staged 'one' (expired in wait x2, rejected in work x2) for #1
-            log 13 transaction of 1 staged, dequeue 10 from #2
+            log 12 it is 1000005
+            log 13 staged 'one' (rejected in work x2, expired in wait x1) for #3
+            log 14 transaction of 1 staged, dequeue 9 from #2
+            log 15 staged 'one' (expired in wait x2, rejected in work x2) for #2
+            log 16 transaction of 1 staged, dequeue 13 from #3
+            log 17 mark #2 up to 15
             1/1 > deliver 3 to c: 'one' (expired in wait x2, rejected in work x2)
-            log 14 it is 1000010
-            log 15 publish 'two' to #2
-            log 16 staged 'two' (expired in wait x1) for #1
-            log 17 transaction of 1 staged, dequeue 15 from #2
+            log 18 it is 1000010
+            log 19 publish 'two' to #3
+            log 20 staged 'two' (expired in wait x1) for #2
+            log 21 transaction of 1 staged, dequeue 19 from #3
+            log 22 mark #2 up to 20
             1/1 > deliver 4 to c: 'two' (expired in wait x1)
         "#]]);
 }
@@ -246,27 +253,15 @@ fn deadlines_survive_a_failover() {
         next.wait(1).commit().skip();
         next.wait(49).expect(expect![[r#""#]]);
         let text = next.wait(1).take_text();
-        assert_eq!(text.trim(), "log 8 dequeue 3 from #1");
+        assert_eq!(text.trim(), "log 9 dequeue 4 from #2");
     }
 }
 
 fn promote(mut core: Core) -> Core {
     let mut out = Outputs::default();
-    core.set_cluster_version(3);
     core.handle_committed(Index(0), Index(0), &mut out);
     core.promote(&mut out);
     core
-}
-
-/// Older replicas do not support time records, so nothing expires until all replicas are upgraded.
-#[test]
-fn nothing_expires_below_cluster_version_3() {
-    let mut core = Core::new(1);
-    core.set_cluster_version(2);
-    core.promote(&mut Outputs::default());
-    let mut story = Story::with(core);
-    story.say(1, 1, [declare("a", ""), passing("a", "one", "10")]).commit().skip();
-    story.wait(1_000).expect(expect![[r#""#]]);
 }
 
 #[test]
@@ -287,16 +282,17 @@ fn an_unused_queue_expires() {
         .wait(90)
         .say(1, 1, [publish("a", "two")])
         .expect(expect![[r#"
-            log 4 publish 'one' to #1
+            log 5 publish 'one' to #2
+            log 6 mark #2 up to 5
             1/1 > get-ok 1: 'one', 0 left
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
             1/1 > consume-ok c
             1/1 > cancel-ok c
-            log 5 publish 'two' to #1
+            log 7 publish 'two' to #2
         "#]])
         .wait(10)
         .expect(expect![[r#"
-            log 6 delete queue #1
+            log 8 delete queue #2
         "#]]);
 }

@@ -19,7 +19,7 @@ fn announce(story: &mut Story, epoch: u64, in_sync: &[&str]) {
 
 /// The queue `q` is bound, and has the first message.
 fn subscribed() -> Story {
-    let mut story = marked_story();
+    let mut story = story();
     announce(&mut story, 1, &["a", "b"]);
     story.say(1, 1, [declare("q", ""), bind("q", FAILOVER, "")]).skip();
     story
@@ -123,17 +123,13 @@ fn amq_failover_accepts_nothing_as_an_alternate_or_dead_letter_exchange() {
 }
 
 #[test]
-fn amq_failover_does_not_exist_before_cluster_version_4() {
+fn amq_failover_can_be_declared_and_bound() {
     let declarations = [
-        (exchange(FAILOVER, "fanout", "passive"), "NOT_FOUND"),
-        (bind("q", FAILOVER, ""), "NOT_FOUND"),
-        (exchange(FAILOVER, "fanout", "durable internal"), "reserved prefix"),
+        exchange(FAILOVER, "fanout", "passive"),
+        bind("q", FAILOVER, ""),
+        exchange(FAILOVER, "fanout", "durable internal"),
     ];
-    for (command, refusal) in declarations {
-        let mut old = story();
-        announce(&mut old, 1, &["a"]);
-        let text = old.say(1, 1, [declare("q", "")]).skip().say(1, 1, [command.clone()]).take_text();
-        assert!(text.contains(refusal) && !text.contains("log "), "{text}");
+    for command in declarations {
         let text = subscribed().say(1, 1, [command]).take_text();
         assert!(text.contains("-ok"), "{text}");
     }

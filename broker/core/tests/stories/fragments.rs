@@ -2,7 +2,7 @@
 
 use expect_test::expect;
 use understudy_core::{
-    AdminCommand, Assignment, ChannelId, Command, ConnectionId, FragmentUse, SETTINGS_SINCE, SpreadObject, SpreadStep,
+    AdminCommand, Assignment, ChannelId, Command, ConnectionId, FragmentUse, SpreadObject, SpreadStep,
 };
 use understudy_protocol::{BasicProperties, FieldTable, FieldValue};
 
@@ -26,7 +26,6 @@ fn add_queue(name: &str, fields: &[(&str, FieldValue)]) -> AdminCommand {
 /// `/` is spread, and has the queue `q`.
 fn spread(fields: &[(&str, FieldValue)]) -> Story {
     let mut story = story();
-    story.core.set_cluster_version(SETTINGS_SINCE);
     story.administer([assign(Assignment::Spread), add_queue("q", fields)]);
     story.say(DESTINATION, 1, [select(), declare("q", "passive")]).skip();
     story
@@ -161,7 +160,10 @@ fn a_removal_needs_the_permission_and_the_group() {
     let Some(SpreadStep::Remove { object, .. }) = step(story.say(1, 1, []), 1, &delete("q", "")) else { panic!() };
     assert_eq!(SpreadObject::from_key(&object.key()).as_ref(), Some(&object));
     assert_eq!(object.key(), "queue.Lw.cQ");
-    story.administer([object.removal(), object.removal()]).core.finish_spread_step(ConnectionId(1), Ok(7));
+    story
+        .administer([object.clone(), object].map(AdminCommand::RemoveSpreadObject))
+        .core
+        .finish_spread_step(ConnectionId(1), Ok(7));
     // The command does not delete a queue that has been declared again meanwhile.
     story.administer([add_queue("q", &[])]).skip().say(1, 1, [delete("q", "")]);
     assert_eq!(replies(&mut story), "1/1 > queue.delete-ok, 7 messages\n");
@@ -270,7 +272,6 @@ fn a_pulled_message_is_not_routed_or_checked_again() {
 #[test]
 fn a_pulled_message_keeps_its_failures_for_delayed_retry() {
     let mut story = spread(&crate::delayed_retry::retry("all", 1));
-    story.core.set_cluster_version(6);
     let counted =
         BasicProperties { headers: Some(FieldTable::new().with("x-delivery-count", 2_i64)), ..Default::default() };
     story.say(DESTINATION, 1, [publish_with("", "q", "a", "mandatory", &counted)]);

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use expect_test::Expect;
 use understudy_core::{
-    Account, AdminCommand, ChannelId, Command, ConnectionId, ConnectionInfo, Core, DELIVERY_MARKS_SINCE, Effect,
-    EffectKind, LOAD_BYTES, LOAD_MESSAGES, Load, Outputs, PartLoad, Refusal, Time,
+    Account, AdminCommand, ChannelId, Command, ConnectionId, ConnectionInfo, Core, Effect, EffectKind, LOAD_BYTES,
+    LOAD_MESSAGES, Load, Outputs, PartLoad, Refusal, Time,
 };
 use understudy_record::{BasePiece, Body, Epoch, Index, KeyedBy, Message, PartRef, Position, Record, ShortStr};
 
@@ -88,22 +88,15 @@ pub(crate) fn story() -> Story {
     Story { auto_commit: true, ..uncommitted_story() }
 }
 
-/// A story in which nothing is committed until [`Story::commit`].
+/// A story in which nothing is committed until [`Story::commit`], except record 1, with which the delivery marks begin.
 pub(crate) fn uncommitted_story() -> Story {
-    Story::with(promoted(Core::new(1)))
-}
-
-/// Like [`story`], in a cluster that logs delivery marks. Record 1 says so.
-pub(crate) fn marked_story() -> Story {
-    let mut story = story();
-    story.core.set_cluster_version(DELIVERY_MARKS_SINCE);
-    story.wait(0).skip();
+    let mut story = Story::with(promoted(Core::new(1)));
+    story.wait(0).commit().skip();
     story
 }
 
 pub(crate) fn promoted(mut core: Core) -> Core {
     let mut out = Outputs::default();
-    core.set_cluster_version(3);
     core.promote(&mut out);
     assert!(out.records.is_empty(), "nothing to clear up");
     core
@@ -147,18 +140,15 @@ impl Story {
         Self { auto_commit: true, log, ..next }
     }
 
-    /// `core`, which has this story's log up to some record, becomes the primary of a cluster that logs delivery marks. From
-    /// here on each step commits.
-    pub(crate) fn taken_over_by(&self, mut core: Core) -> Self {
+    /// `core`, which has this story's log up to some record, becomes the primary. From here on each step commits.
+    pub(crate) fn taken_over_by(&self, core: Core) -> Self {
         let log = self.log[..core.last_index().0 as usize].to_vec();
-        core.set_cluster_version(DELIVERY_MARKS_SINCE);
         Self { auto_commit: true, log, ..self.successor(core) }.take_over()
     }
 
-    /// The same at this story's cluster version, with a clock that differs by `ahead_ms`.
-    pub(crate) fn failed_over(&self, mut core: Core, ahead_ms: i64) -> Self {
+    /// The same with a clock that differs by `ahead_ms`.
+    pub(crate) fn failed_over(&self, core: Core, ahead_ms: i64) -> Self {
         let log = self.log[..core.last_index().0 as usize].to_vec();
-        core.set_cluster_version(self.core.cluster_version());
         let time = Time { wall_ms: self.time.wall_ms.saturating_add_signed(ahead_ms), ..self.time };
         let mut next = Self { auto_commit: true, log, time, ..self.successor(core) };
         next.core.set_time(time);
@@ -286,7 +276,6 @@ impl Story {
                 Ok(false) => self.text += "as it was\n",
                 Err(Refusal::Differs(why)) => writeln!(self.text, "differs: {why}").unwrap(),
                 Err(Refusal::Refused(why)) => writeln!(self.text, "refused: {why}").unwrap(),
-                Err(Refusal::Unsupported(why)) => writeln!(self.text, "unsupported: {why}").unwrap(),
             }
         }
         self.end_step(out)

@@ -7,7 +7,7 @@ use crate::harness::*;
 
 /// Anna may use the keys `own…` at three topic exchanges, of which `future` does not exist yet.
 fn of_anna(patterns: [&str; 3]) -> Story {
-    let mut story = marked_story();
+    let mut story = story();
     story.administer([add_user("anna"), permit("anna", "/", patterns)]);
     story.administer(["amq.topic", "later", "future"].map(|name| permit_topics("anna", "/", name, ["^own"; 2])));
     let later = exchange_with("later", "x-delayed-message", "", arguments(&[("x-delayed-type", text_value("topic"))]));

@@ -8,19 +8,17 @@ use crate::sessions::{attach, start};
 
 /// Has the queue `q` with these arguments, and the queue `dead`.
 fn with_queue(fields: &[(&str, FieldValue)]) -> Story {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [declare_with("q", "durable", arguments(fields)), declare("dead", "durable")]);
     story
 }
 
-fn with_dead_letters(limit: i32, version: u32) -> Story {
-    let mut story = with_queue(&[
+fn with_dead_letters(limit: i32) -> Story {
+    with_queue(&[
         ("x-max-length", limit.into()),
         ("x-dead-letter-exchange", text_value("")),
         ("x-dead-letter-routing-key", text_value("dead")),
-    ]);
-    story.core.set_cluster_version(version);
-    story
+    ])
 }
 
 fn prioritised(body: &str, priority: u8) -> Command {
@@ -56,7 +54,7 @@ fn a_priority_queue_with_a_busy_session_stays_within_its_limit() {
 
 #[test]
 fn a_new_primary_writes_the_letter_that_waited_for_the_disk_and_keeps_the_unacknowledged() {
-    let mut story = with_dead_letters(1, 6);
+    let mut story = with_dead_letters(1);
     story.say(1, 1, [publish("q", "held")]).say(2, 1, [get("q", "")]).say(1, 1, [publish("q", "old")]);
     story.evict().hold_loads().say(1, 1, [publish("q", "new")]);
     assert_eq!(lengths(&story.core), [3, 0]);
@@ -67,18 +65,11 @@ fn a_new_primary_writes_the_letter_that_waited_for_the_disk_and_keeps_the_unackn
 
 #[test]
 fn the_parts_of_a_displaced_message_are_read_only_after_its_commit() {
-    let mut story = with_dead_letters(0, 6);
+    let mut story = with_dead_letters(0);
     story.auto_commit(false).say(1, 1, [part("head"), publish("q", "tail")]);
     assert_eq!(lengths(&story.core), [1, 0]);
     check_successors(&story, [0, 1]);
     assert_eq!(lengths(&story.commit().core), [0, 1]);
-}
-
-#[test]
-fn a_displaced_message_is_not_logged_below_version_6() {
-    let mut story = with_dead_letters(1, 5);
-    story.say(1, 1, [publish("q", "old")]).evict().hold_loads().say(1, 1, [publish("q", "new")]);
-    check_successors(&story, [2, 0]);
 }
 
 #[test]

@@ -24,21 +24,22 @@ fn a_large_message_consists_of_its_parts_and_a_final_publish() {
         .say(1, 1, [consume("a", "c", "")])
         .say(1, 1, [ack(2)])
         .expect(expect![[r#"
-            log 2 part 'one'
-            log 3 publish 'small' to #1
-            log 4 part 'other'
-            log 5 part 'two'
-            log 6 publish [2] [5] 'rest' to #1
+            log 3 part 'one'
+            log 4 publish 'small' to #2
+            log 5 part 'other'
+            log 6 part 'two'
+            log 7 publish [3] [6] 'rest' to #2
             1/1 > confirm 1
+            log 8 mark #2 up to 7
             1/1 > consume-ok c
             1/1 > deliver 1 to c: 'small'
-            1/1 > deliver 2 to c: [2] [5] 'rest'
-            log 7 dequeue 6 from #1
+            1/1 > deliver 2 to c: [3] [6] 'rest'
+            log 9 dequeue 7 from #2
         "#]]);
     let replica = story.replica();
     assert_eq!(replica.replicated_text(), story.core.replicated_text());
     replica.assert_consistent();
-    let queue = QueueId(Index(1));
+    let queue = QueueId(Index(2));
     assert_eq!(story.core.queues(), [(queue, 1, 7)], "the small one: five octets and two of property flags");
     story.say(2, 1, [publish("a", "r")]);
     assert_eq!(story.core.queues(), [(queue, 2, 7 + 8)], "all of the other one: six octets and two");
@@ -60,24 +61,24 @@ fn parts_that_no_message_will_claim_are_discarded() {
         .say(4, 1, [select(), part("seven"), publish_to("x", "", "eight")])
         .say(4, 1, [part("nine"), mandatory("x", "", "ten")])
         .expect(expect![[r#"
-            log 3 part 'one'
-            log 4 part 'two'
-            log 5 discard 3 4
-            log 6 part 'three'
-            log 7 discard 6
-            log 8 part 'four'
-            log 9 discard 8
+            log 4 part 'one'
+            log 5 part 'two'
+            log 6 discard 4 5
+            log 7 part 'three'
+            log 8 discard 7
+            log 9 part 'four'
+            log 10 discard 9
             3/1 > channel.close 404 NOT_FOUND - no exchange 'nowhere' in vhost '/' (60,40)
-            log 10 part 'six'
-            log 11 discard 10
+            log 11 part 'six'
+            log 12 discard 11
             3/2 > channel.close 404 NOT_FOUND - no queue 'nowhere' in vhost '/' (60,70)
-            log 12 part 'seven'
-            log 13 discard 12
+            log 13 part 'seven'
+            log 14 discard 13
             4/1 > confirm.select-ok
             4/1 > confirm 1
-            log 14 part 'nine'
-            log 15 discard 14
-            4/1 > return 312 NO_ROUTE: [14] 'ten'
+            log 15 part 'nine'
+            log 16 discard 15
+            4/1 > return 312 NO_ROUTE: [15] 'ten'
             4/1 > confirm 2
         "#]]);
     assert_eq!(story.core.unclaimed_parts().len(), 0);
@@ -102,8 +103,10 @@ fn a_new_primary_discards_interrupted_uploads() {
     assert_eq!(backup.replicated_text(), core.replicated_text());
     let mut next = story.successor(core);
     next.commit().skip();
-    next.say(1, 1, [get("a", "")]).expect(expect![[r#"
-        1/1 > get-ok 1: [2] 'claimed' redelivered, 0 left
+    next.say(1, 1, [get("a", "")]).commit().expect(expect![[r#"
+        log 8 mark #2 up to 4
+        committed 8, confirmable 8
+        1/1 > get-ok 1: [3] 'claimed', 0 left
     "#]]);
 }
 
@@ -122,11 +125,11 @@ fn a_replica_rejects_a_message_that_claims_missing_parts() {
         let error = core.apply(core.last_index().next(), &record).unwrap_err();
         assert_eq!((error.to_string().as_str(), core.replicated_text()), (expected, before));
     };
+    check(&[0, 1, 2], "record 4 names part 4, which is missing, is already claimed, or has another length");
     check(&[0, 1], "record 3 names part 3, which is missing, is already claimed, or has another length");
-    check(&[0], "record 2 names part 2, which is missing, is already claimed, or has another length");
     let mut core = story.replica();
-    let error = core.apply(Index(5), &Record::Discard { parts: vec![Index(3)] }).unwrap_err();
-    assert_eq!(error.to_string(), "record 5 names part 3, which is missing, is already claimed, or has another length");
+    let error = core.apply(Index(6), &Record::Discard { parts: vec![Index(4)] }).unwrap_err();
+    assert_eq!(error.to_string(), "record 6 names part 4, which is missing, is already claimed, or has another length");
 }
 
 #[test]
@@ -147,7 +150,7 @@ fn a_checkpoint_names_claimed_and_unclaimed_parts() {
             _ => None,
         })
         .collect();
-    assert_eq!(named, [(0, vec![9]), (8, vec![6, 7]), (8, vec![6, 7])]);
+    assert_eq!(named, [(0, vec![10]), (9, vec![7, 8]), (9, vec![7, 8])]);
     let mut restored = Core::new(5);
     pieces.into_iter().for_each(|piece| restored.apply_base(piece).unwrap());
     restored.assert_consistent();
@@ -174,7 +177,7 @@ fn a_large_message_in_a_backlog_is_read_part_by_part() {
     story.say(1, 1, [declare("a", ""), publish("a", "x")]);
     story.say(1, 1, (0..5).map(|_| part("four")).chain([publish("a", "end")]));
     story.say(1, 1, (0..3).map(|_| part("four")).chain([publish("a", "end")]));
-    let (queue, last) = (QueueId(Index(1)), story.core.last_index());
+    let (queue, last) = (QueueId(Index(2)), story.core.last_index());
     let mut from = BacklogCursor::START;
     let mut chunks = Vec::new();
     loop {
@@ -185,15 +188,15 @@ fn a_large_message_in_a_backlog_is_read_part_by_part() {
             break;
         }
     }
-    assert_eq!(chunks, ["p9 p10", "p11 12", "p3 p4", "p5 p6", "p7 8", "2"]);
+    assert_eq!(chunks, ["p10 p11", "p12 13", "p4 p5", "p6 p7", "p8 9", "3"]);
     // The number of items also limits a chunk.
-    assert_eq!(items(&story.core.backlog_chunk(queue, BacklogCursor::START, last, 1000, 4)), "p9 p10 p11 12");
-    assert_eq!(items(&story.core.backlog_chunk(queue, BacklogCursor::START, last, 1000, 3)), "p9 p10 p11");
+    assert_eq!(items(&story.core.backlog_chunk(queue, BacklogCursor::START, last, 1000, 4)), "p10 p11 p12 13");
+    assert_eq!(items(&story.core.backlog_chunk(queue, BacklogCursor::START, last, 1000, 3)), "p10 p11 p12");
     // If a partly read message is removed, its other parts are skipped. The next message starts at its first part.
     let chunk = story.core.backlog_chunk(queue, BacklogCursor::START, last, 8, 100);
-    assert_eq!(chunk.next, BacklogCursor { before: Index(u64::MAX), begun: Some((Index(12), 2)) });
+    assert_eq!(chunk.next, BacklogCursor { before: Index(u64::MAX), begun: Some((Index(13), 2)) });
     story.say(1, 1, [get("a", "no-ack"), get("a", ""), get("a", "no-ack")]);
-    assert_eq!(items(&story.core.backlog_chunk(queue, chunk.next, last, 8, 100)), "p3 p4");
+    assert_eq!(items(&story.core.backlog_chunk(queue, chunk.next, last, 8, 100)), "p4 p5");
     story.say(1, 1, [ack(2)]);
     let chunk = story.core.backlog_chunk(queue, chunk.next, last, 8, 100);
     assert_eq!((items(&chunk).as_str(), chunk.done), ("", true));
@@ -205,9 +208,9 @@ fn unclaimed_parts_are_fetched_in_chunks_too() {
     story.say(1, 1, (0..5).map(|_| part("four")));
     let parts = story.core.unclaimed_parts();
     let first = BacklogChunk::of_parts(&parts, BacklogCursor::START, 9);
-    assert_eq!((items(&first).as_str(), first.done), ("p1 p2 p3", false));
+    assert_eq!((items(&first).as_str(), first.done), ("p2 p3 p4", false));
     let second = BacklogChunk::of_parts(&parts, first.next, 9);
-    assert_eq!((items(&second).as_str(), second.done), ("p4 p5", true));
+    assert_eq!((items(&second).as_str(), second.done), ("p5 p6", true));
     // The parts stay in the log as long as a reader may still fetch them.
     story.say(1, 1, [understudy_core::Command::ChannelClose]);
     assert_eq!(story.core.pinned_parts().len(), 5);
@@ -233,7 +236,8 @@ fn the_parts_of_a_removed_message_are_pinned_while_it_is_being_sent() {
             desk.evict(0);
         }
         desk.say(get("a", "no-ack"));
-        assert_eq!(desk.answer_next(), evicted);
+        // A get that waits for its delivery mark reads the log too.
+        assert!(desk.answer_next() || !evicted);
         assert_eq!(desk.core.queues()[0].1, 0);
         assert_eq!(desk.core.pinned_parts(), parts, "evicted: {evicted}");
         let effects = std::mem::take(&mut desk.effects);

@@ -25,29 +25,32 @@ fn the_oldest_messages_are_dropped_and_unacknowledged_ones_do_not_count() {
         .say(1, 1, [limited("a", &[limit("x-max-length", 2)])])
         .say(1, 1, publishes("a", 1..=4))
         .expect(expect![[r#"
-            log 1 declare queue a
+            log 2 declare queue a
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
-            log 2 publish '1' to #1
-            log 3 publish '2' to #1
-            log 4 publish '3' to #1
-            log 5 publish '4' to #1
-            log 6 dequeue 2 3 from #1
+            log 3 publish '1' to #2
+            log 4 publish '2' to #2
+            log 5 publish '3' to #2
+            log 6 publish '4' to #2
+            log 7 dequeue 3 4 from #2
         "#]])
         .say(2, 1, [qos(1, false), consume("a", "c", "")])
         .say(1, 1, publishes("a", 5..=6))
         .expect(expect![[r#"
+            log 8 mark #2 up to 6
             2/1 > qos-ok
             2/1 > consume-ok c
             2/1 > deliver 1 to c: '3'
-            log 7 publish '5' to #1
-            log 8 publish '6' to #1
-            log 9 dequeue 5 from #1
+            log 9 publish '5' to #2
+            log 10 publish '6' to #2
+            log 11 dequeue 6 from #2
+            log 12 mark #2 up to 10
         "#]])
         // The requeued message is the oldest in a full queue, so it is dropped.
         .close_connection(2)
         .expect(expect![[r#"
-            log 10 requeue 4 in #1
-            log 11 dequeue 4 from #1
+            log 13 requeue 5 in #2
+            log 14 dequeue 5 from #2
+            log 15 mark #2 up to 6
         "#]]);
 }
 
@@ -61,15 +64,16 @@ fn immediately_delivered_messages_do_not_count_against_the_limit() {
         .say(1, 1, [cancel("c")])
         .say(1, 1, [publish("a", "4")])
         .expect(expect![[r#"
-            log 2 publish '1' to #1
-            log 3 publish '2' to #1
-            log 4 publish '3' to #1
+            log 3 publish '1' to #2
+            log 4 publish '2' to #2
+            log 5 publish '3' to #2
+            log 6 mark #2 up to 5
             1/1 > deliver 1 to c: '1'
             1/1 > deliver 2 to c: '2'
             1/1 > deliver 3 to c: '3'
             1/1 > cancel-ok c
-            log 5 publish '4' to #1
-            log 6 dequeue 5 from #1
+            log 7 publish '4' to #2
+            log 8 dequeue 7 from #2
         "#]]);
 }
 
@@ -80,13 +84,13 @@ fn bytes_are_limited_too() {
         .say(1, 1, [limited("a", &[limit("x-max-length-bytes", 10)])])
         .say(1, 1, ["four", "more", "last", "eleven byte"].map(|body| publish("a", body)))
         .expect(expect![[r#"
-            log 1 declare queue a
+            log 2 declare queue a
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
-            log 2 publish 'four' to #1
-            log 3 publish 'more' to #1
-            log 4 publish 'last' to #1
-            log 5 publish 'eleven byte' to #1
-            log 6 dequeue 2 3 4 5 from #1
+            log 3 publish 'four' to #2
+            log 4 publish 'more' to #2
+            log 5 publish 'last' to #2
+            log 6 publish 'eleven byte' to #2
+            log 7 dequeue 3 4 5 6 from #2
         "#]]);
 }
 
@@ -99,8 +103,8 @@ fn reject_publish_nacks_a_message_and_other_queues_keep_their_copy() {
         .skip()
         .say(1, 1, [publish_to("amq.fanout", "", "1"), publish_to("amq.fanout", "", "2"), publish("a", "3")])
         .expect(expect![[r#"
-            log 5 publish '1' to #1 #2
-            log 6 publish '2' to #2
+            log 6 publish '1' to #2 #3
+            log 7 publish '2' to #3
             1/1 > refuse 2
             1/1 > refuse 3
             1/1 > confirm 1
@@ -110,8 +114,9 @@ fn reject_publish_nacks_a_message_and_other_queues_keep_their_copy() {
         .say(1, 1, [publish("a", "4")])
         .say(3, 1, [publish("a", "to nobody's knowledge")])
         .expect(expect![[r#"
+            log 8 mark #2 up to 6
             2/1 > get-ok 1: '1', 0 left
-            log 7 publish '4' to #1
+            log 9 publish '4' to #2
             1/1 > confirm 4
         "#]]);
 }
@@ -197,7 +202,7 @@ fn a_reject_publish_queue_drops_nothing() {
         1/1 > queue.declare-ok a, 4 messages, 0 consumers
     "#]]);
     story.close_connection(2).say(3, 1, passive()).expect(expect![[r#"
-        log 6 requeue 2 3 4 in #1
+        log 10 requeue 3 5 7 in #2
         3/1 > queue.declare-ok a, 4 messages, 0 consumers
     "#]]);
 }
@@ -236,7 +241,7 @@ fn the_byte_limit_counts_bodies_only_on_every_primary() {
     let properties = understudy_protocol::BasicProperties { headers, ..Default::default() };
     let five_bytes = || [publish_with("", "a", "12345", "", &properties)];
     for overflow in ["drop-head", "reject-publish"] {
-        let mut story = marked_story();
+        let mut story = story();
         story.say(1, 1, [limited("a", &[limit("x-max-length-bytes", 15), ("x-overflow", text_value(overflow))])]);
         assert_eq!(ready(story.say(1, 1, five_bytes()).say(1, 1, five_bytes())), 2, "{overflow}");
         for successor in [story.replica(), from_checkpoint(&story.core)] {

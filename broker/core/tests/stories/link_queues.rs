@@ -9,7 +9,7 @@ const NAMES: [&str; 3] = ["shovel: 1:/:s", "federation: 1:/:u:x", "proxy: 1:/:u:
 const DISCARDING: [&str; 4] = ["message-ttl", "expires", "max-length", "max-length-bytes"];
 
 fn with_backlog(name: &str, own: &[Field], policies: Vec<AdminCommand>) -> Story {
-    let mut story = marked_story();
+    let mut story = story();
     story.administer(policies).say(1, 1, [queue(name, own), publish(name, "a"), publish(name, "b")]);
     story
 }

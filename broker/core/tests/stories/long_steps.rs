@@ -154,7 +154,6 @@ fn a_publish_that_takes_too_long_to_route_is_refused() {
 fn a_delayed_message_that_takes_too_long_to_route_waits_for_simpler_bindings() {
     let mut desk = shop();
     let at = |seconds| Time { wall_ms: 1000 * seconds, steady: Duration::from_secs(seconds) };
-    desk.core.set_cluster_version(4);
     desk.core.set_time(at(1));
     let kind = arguments(&[("x-delayed-type", text_value("topic"))]);
     say(&mut desk, 1, [exchange_with("x", "x-delayed-message", "", kind)]);
@@ -213,7 +212,6 @@ fn full_queues_that_dead_letter_to_each_other_take_bounded_work() {
 #[test]
 fn a_dead_letter_that_takes_too_long_to_route_waits_for_simpler_bindings() {
     let mut desk = shop();
-    desk.core.set_cluster_version(4);
     bind_costly_pattern(&mut desk, "amq.topic");
     let source = declare_with("source", "", arguments(&[("x-dead-letter-exchange", text_value("amq.topic"))]));
     say(&mut desk, 1, [source, consume("source", "c", ""), with_keys("", "source", 300, FieldTable::new())]);

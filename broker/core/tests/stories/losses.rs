@@ -1,6 +1,6 @@
 //! Combinations of features in which a message must not get lost, and the means to remove messages that therefore wait.
 
-use understudy_core::{AdminCommand, AdminRequest, Command, Outputs, PAUSES_SINCE};
+use understudy_core::{AdminCommand, Command, Outputs};
 use understudy_protocol::{BasicProperties, FieldTable};
 
 use crate::balance::{Field, dies_to, left, number, queue};
@@ -39,8 +39,8 @@ fn rest(story: &mut Story) -> &mut Story {
 
 fn purge_waiting(story: &mut Story, name: &str, is_exchange: bool) {
     let (up_to, mut out) = (story.core.last_index(), Outputs::default());
-    let request = AdminRequest::PurgeWaiting { vhost: short("/"), name: short(name), is_exchange, up_to };
-    assert_eq!(story.core.handle_admin(request, &mut out), Ok(true));
+    let request = AdminCommand::PurgeWaiting { vhost: short("/"), name: short(name), is_exchange, up_to };
+    assert_eq!(story.core.administer(request, &mut out), Ok(true));
     story.end_step(out);
 }
 
@@ -58,7 +58,7 @@ fn a_retried_message_is_no_duplicate_of_itself_but_a_resent_one_is() {
         (dies_to("later", "q"), [front(), vec![delaying("", &[]), bind_exchange("x", "later", "q")]].concat(), "x"),
         (dies_to("x", "q"), [front(), vec![bind_exchange("x", "amq.fanout", "")]].concat(), "amq.fanout"),
     ] {
-        let mut story = marked_story();
+        let mut story = story();
         story.say(1, 1, [queue("q", &of_queue)]).say(1, 1, others).say(1, 1, [message(exchange, "q")]);
         (1..=3).for_each(|tag| _ = rest(reject(&mut story, tag)));
         assert_eq!(drain(story.say(1, 1, [message(exchange, "q")]), "q"), ["m"], "{of_queue:?}");
@@ -68,7 +68,7 @@ fn a_retried_message_is_no_duplicate_of_itself_but_a_resent_one_is() {
 
 #[test]
 fn the_dead_letter_of_another_message_with_a_known_key_is_counted_as_a_duplicate() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(
         1,
         1,
@@ -81,7 +81,7 @@ fn the_dead_letter_of_another_message_with_a_known_key_is_counted_as_a_duplicate
 #[test]
 fn only_an_at_least_once_letter_waits_for_a_route_behind_a_delay_also_through_a_failover() {
     for (route, expected) in [(safely_to("later", "k"), vec!["m"]), (dies_to("later", "k"), vec![])] {
-        let mut story = marked_story();
+        let mut story = story();
         story.say(1, 1, [queue("q", &route), delaying("", &[]), message("", "q")]);
         rest(reject(&mut story, 1));
         assert_eq!(left(&story.core).contains("1 lost unroutable"), expected.is_empty());
@@ -95,7 +95,7 @@ fn only_an_at_least_once_letter_waits_for_a_route_behind_a_delay_also_through_a_
 fn a_delayed_letter_outlasts_the_strategy_and_the_existence_of_its_source() {
     let safe = Vec::from_iter(safely_to("later", "k").into_iter().map(|(name, value)| (&name[2..], value)));
     for is_deleted in [false, true] {
-        let mut story = marked_story();
+        let mut story = story();
         story.say(1, 1, [queue("q", &[("x-queue-type", text_value("quorum"))]), delaying("", &[]), message("", "q")]);
         reject(story.administer([policy("p", "^q$", 0, &safe)]), 1);
         match is_deleted {
@@ -110,7 +110,7 @@ fn a_delayed_letter_outlasts_the_strategy_and_the_existence_of_its_source() {
 #[test]
 fn a_large_refused_message_does_not_wait_for_a_target_that_has_filled() {
     let limited = |length, overflow| vec![number("x-max-length", length), ("x-overflow", text_value(overflow))];
-    let mut story = marked_story();
+    let mut story = story();
     story.say(
         1,
         1,
@@ -131,7 +131,7 @@ fn retained_letters_outlast_their_rules_until_they_are_forwarded_or_purged() {
     let keys = safely_to("", "dead").into_iter().map(|(name, value)| (&name[2..], value));
     let (safe, plain) = (Vec::from_iter(keys), [("dead-letter-exchange", text_value("amq.fanout"))]);
     for is_purged in [false, true] {
-        let mut story = marked_story();
+        let mut story = story();
         story.say(
             1,
             1,
@@ -151,10 +151,9 @@ fn retained_letters_outlast_their_rules_until_they_are_forwarded_or_purged() {
 
 #[test]
 fn a_paused_queue_does_not_expire_and_has_its_whole_time_after_the_pause() {
-    let pause = |pauses| [AdminCommand::pause_queue(short("/"), short("q"), pauses)];
+    let pause = |pauses| [AdminCommand::PauseQueue { vhost: short("/"), queue: short("q"), pauses }];
     for declaration in [queue("q", &[number("x-expires", 3000)]), declare("q", "auto-delete")] {
-        let mut story = marked_story();
-        story.core.set_cluster_version(PAUSES_SINCE);
+        let mut story = story();
         story.say(1, 1, [declaration, consume("q", "c", "")]).administer(pause(true));
         story.say(1, 1, [publish("q", "m"), cancel("c")]).wait(600_000).wait(600_000);
         assert_eq!(lengths(&story.administer(pause(false)).wait(2999).core), [1]);
@@ -168,7 +167,7 @@ fn a_large_refused_message_is_dead_lettered_by_every_full_queue_beside_those_tha
         let limit = vec![number("x-max-length", 0), ("x-overflow", text_value("reject-publish-dlx"))];
         queue(name, &[dies_to("", "dead"), limit].concat())
     };
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [full("a"), queue("audit", &[]), full("b"), queue("dead", &[]), select()]);
     story.say(1, 1, ["a", "audit", "b"].map(|name| bind(name, "amq.fanout", ""))).skip();
     let text = story.say(1, 1, [part("one"), part("two"), publish_to("amq.fanout", "", "end")]).take_text();
@@ -181,8 +180,7 @@ fn a_large_refused_message_is_dead_lettered_by_every_full_queue_beside_those_tha
 fn a_deduplicating_queue_dead_letters_a_large_refused_message_and_takes_its_next_attempt() {
     for cache in [&remembering()[..1], &remembering()] {
         let limit = vec![number("x-max-length", 1), ("x-overflow", text_value("reject-publish-dlx"))];
-        let mut story = marked_story();
-        story.core.set_cluster_version(6);
+        let mut story = story();
         story.say(1, 1, [queue("q", &[dies_to("", "dead"), limit, cache.to_vec()].concat())]);
         story.say(1, 1, [queue("audit", &[]), queue("dead", &[]), publish("q", "first")]);
         story.say(1, 1, ["q", "audit"].map(|name| bind(name, "amq.fanout", "")));
@@ -201,8 +199,7 @@ fn a_large_refused_message_displaces_no_key_from_a_full_cache() {
     let cache = vec![("x-message-deduplication", true.into()), number("x-cache-size", 1), number("x-cache-ttl", 9000)];
     let headers = Some(FieldTable::new().with("x-deduplication-header", text_value("other")));
     let other = publish_with("amq.fanout", "", "m", "", &BasicProperties { headers, ..BasicProperties::default() });
-    let mut story = marked_story();
-    story.core.set_cluster_version(6);
+    let mut story = story();
     story.say(
         1,
         1,
@@ -217,7 +214,7 @@ fn a_large_refused_message_displaces_no_key_from_a_full_cache() {
 #[test]
 fn an_exchange_with_delayed_messages_is_in_use_until_they_are_released_or_purged() {
     for is_purged in [false, true] {
-        let mut story = marked_story();
+        let mut story = story();
         let exists = |story: &Story| story.core.delayed_messages(&short("/"), &short("later"));
         story.say(
             1,
@@ -242,13 +239,14 @@ fn the_limit_of_delayed_messages_follows_the_argument_and_the_policy_on_every_pr
         let publishes = (0..4).map(|_| message("later", "k"));
         story.say(1, 1, [select()]).skip().say(1, 1, publishes).take_text().matches("refuse").count()
     };
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [delaying("durable", &[number("x-max-delayed-messages", 3)])]);
     assert_eq!(nacks(story.administer([policy("p", "^later$", 0, &[number("max-delayed-messages", 1)])])), 3);
     for core in [story.replica(), from_checkpoint(&story.core)] {
         let mut next = story.taken_over_by(core);
         assert_eq!([nacks(&mut next), nacks(next.administer([clear_policy("p")]))], [4, 2]);
     }
-    let invalid = marked_story().say(1, 1, [delaying("", &[number("x-max-delayed-messages", -1)])]).take_text();
+    let invalid =
+        crate::harness::story().say(1, 1, [delaying("", &[number("x-max-delayed-messages", -1)])]).take_text();
     assert!(invalid.contains("must be an integer of 0 or more"), "{invalid}");
 }

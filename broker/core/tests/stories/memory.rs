@@ -13,7 +13,7 @@ use understudy_record::{Index, QueueId};
 use crate::desk::Desk;
 use crate::harness::*;
 
-const QUEUE: QueueId = QueueId(Index(1));
+const QUEUE: QueueId = QueueId(Index(2));
 
 // ---- eviction
 
@@ -65,7 +65,7 @@ fn heads_stay_while_any_queue_has_a_tail() {
     }
     desk.say(qos(1, false));
     desk.say(consume("b", "c", ""));
-    let all = |desk: &Desk| [1, 2, 3].map(|queue| desk.residency(QueueId(Index(queue)))).join(" ");
+    let all = |desk: &Desk| [2, 3, 4].map(|queue| desk.residency(QueueId(Index(queue)))).join(" ");
     let mut seen = Vec::new();
     for left in [8, 7, 5, 2, 1, 0] {
         desk.evict(left * (weight as u64 + 10));
@@ -138,7 +138,7 @@ fn a_message_in_several_queues_counts_once_and_is_shared_after_loading() {
     assert_eq!(story.core.resident_bytes(), weight);
     story.say(1, 1, [consume("b", "d", "")]);
     assert_eq!((story.core.resident_bytes(), story.core.resident_messages()), (weight, 1));
-    let chunks = [1, 2].map(|queue| {
+    let chunks = [2, 3].map(|queue| {
         let last = story.core.last_index();
         story
             .core
@@ -298,15 +298,15 @@ fn a_message_missing_from_a_load_is_requested_again() {
     desk.restart();
     desk.say(consume("a", "c", ""));
     let load = desk.loads.pop_front().unwrap();
-    assert_eq!(load.indexes, [Index(2), Index(3), Index(4)]);
+    assert_eq!(load.indexes, [Index(3), Index(4), Index(5)]);
     let (mut messages, mut out) = (desk.read(&load), Outputs::default());
     messages.remove(1);
     desk.core.handle_loaded(load.queue, messages, &mut out);
     desk.end_step(out);
-    assert_eq!(desk.deliveries(), [(1, Index(2))]);
-    assert_eq!(desk.loads[0].indexes, [Index(3)]);
+    assert_eq!(desk.deliveries(), [(1, Index(3))]);
+    assert_eq!(desk.loads[0].indexes, [Index(4)]);
     desk.answer_next();
-    assert_eq!(desk.deliveries(), [(2, Index(3)), (3, Index(4))]);
+    assert_eq!(desk.deliveries(), [(2, Index(4)), (3, Index(5))]);
 }
 
 // ---- gets
@@ -319,20 +319,23 @@ fn a_get_of_a_stored_message_keeps_its_place_among_the_replies() {
     story.hold_loads();
     let commands = [get("a", ""), get("b", "no-ack"), qos(1, false), get("a", "no-ack"), get("a", "")];
     story.say(1, 1, commands).say(2, 1, [get("a", "")]).expect(expect![[r#"
-        load 3 5 for #1
-        load 4 for #2
+        log 7 mark #2 up to 4
+        log 8 mark #3 up to 5
+        log 9 mark #2 up to 6
+        load 4 6 for #2
+        load 5 for #3
         2/1 > get-empty
     "#]]);
     // The second load completes first, and its reply waits for the first reply.
     story.answer_last().expect(expect![[r#"
-        log 6 dequeue 4 from #2
+        log 10 dequeue 5 from #3
     "#]]);
     story.answer().expect(expect![[r#"
-        log 7 dequeue 5 from #1
-        1/1 > get-ok 1: '1' redelivered, 1 left
-        1/1 > get-ok 2: '2' redelivered, 0 left
+        log 11 dequeue 6 from #2
+        1/1 > get-ok 1: '1', 1 left
+        1/1 > get-ok 2: '2', 0 left
         1/1 > qos-ok
-        1/1 > get-ok 3: '3' redelivered, 0 left
+        1/1 > get-ok 3: '3', 0 left
         1/1 > get-empty
     "#]]);
 }
@@ -344,22 +347,26 @@ fn a_get_finds_nothing_if_its_queue_is_deleted_first_and_is_spared_by_a_purge() 
     let mut story = old.restarted();
     story.hold_loads();
     story.say(1, 1, [get("a", ""), get("a", "no-ack")]).say(2, 1, [purge("a")]).expect(expect![[r#"
-        load 2 3 4 for #1
-        log 5 purge #1 up to 4 except [2 3]
+        log 6 mark #2 up to 3
+        log 7 mark #2 up to 4
+        load 3 4 5 for #2
+        log 8 purge #2 up to 7 except [3 4]
         2/1 > queue.purge-ok, 1 messages
     "#]]);
     story.answer().expect(expect![[r#"
-        log 6 dequeue 3 from #1
-        1/1 > get-ok 1: '1' redelivered, 2 left
-        1/1 > get-ok 2: '2' redelivered, 1 left
+        log 9 dequeue 4 from #2
+        1/1 > get-ok 1: '1', 2 left
+        1/1 > get-ok 2: '2', 1 left
     "#]]);
 
     let mut story = old.restarted();
     story.hold_loads();
     story.say(1, 1, [get("a", ""), get("a", "no-ack"), qos(1, false)]).say(2, 1, [delete("a", "")]).expect(expect![[
         r#"
-        load 2 3 4 for #1
-        log 5 delete queue #1
+        log 6 mark #2 up to 3
+        log 7 mark #2 up to 4
+        load 3 4 5 for #2
+        log 8 delete queue #2
         1/1 > get-empty
         1/1 > get-empty
         1/1 > qos-ok
@@ -393,16 +400,18 @@ fn a_get_loads_an_uncommitted_message_only_after_its_commit() {
     old.say(1, 1, [declare("a", ""), publish("a", "1"), publish("a", "2")]);
     let mut story = old.successor(promoted(old.replica()));
     story.hold_loads();
-    story.say(1, 1, [get("a", ""), get("a", ""), qos(1, false)]).expect(expect![""]);
+    story.say(1, 1, [get("a", ""), get("a", ""), qos(1, false)]).expect(expect![[r#"
+        log 5 mark #2 up to 3
+        log 6 mark #2 up to 4
+    "#]]);
     story.commit_to(2, 2).expect(expect![[r#"
         committed 2, confirmable 2
-        load 2 for #1
     "#]]);
-    story.answer().expect(expect!["1/1 > get-ok 1: '1' redelivered, 1 left\n"]);
-    story.commit_to(3, 3).answer().expect(expect![[r#"
-        committed 3, confirmable 3
-        load 3 for #1
-        1/1 > get-ok 2: '2' redelivered, 0 left
+    story.commit().answer().expect(expect![[r#"
+        committed 6, confirmable 6
+        load 3 4 for #2
+        1/1 > get-ok 1: '1', 1 left
+        1/1 > get-ok 2: '2', 0 left
         1/1 > qos-ok
     "#]]);
 }
@@ -415,9 +424,10 @@ fn a_get_that_is_acknowledged_early_is_still_answered() {
     let mut story = old.restarted();
     story.hold_loads();
     story.say(1, 1, [get("a", ""), ack_to(0)]).answer().expect(expect![[r#"
-        log 4 dequeue 2 from #1
-        load 2 3 for #1
-        1/1 > get-ok 1: '1' redelivered, 1 left
+        log 5 mark #2 up to 3
+        log 6 dequeue 3 from #2
+        load 3 4 for #2
+        1/1 > get-ok 1: '1', 1 left
     "#]]);
     assert_eq!(story.core.stats().messages_unacked, 0);
 }
@@ -429,14 +439,14 @@ fn an_evicted_message_that_is_requeued_is_loaded_and_keeps_its_position() {
     story.say(1, 1, [declare("a", ""), publish("a", "1"), publish("a", "2"), publish("a", "3")]);
     story.say(1, 1, [qos(2, false), consume("a", "c", "")]).evict().skip();
     story.say(1, 1, [nack(1, false, true)]).expect(expect![[r#"
-        log 5 requeue 2 in #1
-        load 2 for #1
+        log 7 requeue 3 in #2
+        load 3 for #2
     "#]]);
     story.answer().expect(expect![[r#"
         1/1 > deliver 3 to c: '1' redelivered x1
     "#]]);
     story.say(1, 1, [ack_to(0)]).expect(expect![[r#"
-        log 6 dequeue 3 2 from #1
+        log 8 dequeue 4 3 from #2
         1/1 > deliver 4 to c: '3'
     "#]]);
 }

@@ -19,13 +19,13 @@ fn from_memory(enabled: bool) -> Story {
 fn only_confirms_of_transient_messages_precede_the_commit() {
     let mut story = from_memory(true);
     story.say(2, 1, [consume("q", "c", "no-ack")]).say(1, 1, [publish("q", "1"), persistent("t", "2")]).skip();
-    story.receive_to(4).receive_to(5).commit().expect(expect![[r#"
-        received 4
-        1/1 > confirm 1
+    story.receive_to(5).receive_to(6).commit().expect(expect![[r#"
         received 5
+        1/1 > confirm 1
+        received 6
         1/1 > confirm 2
-        committed 5, confirmable 5
-        log 6 dequeue 4 from #1
+        committed 7, confirmable 7
+        log 8 dequeue 5 from #2
         2/1 > deliver 1 to c: '1'
     "#]]);
 }
@@ -35,13 +35,13 @@ fn a_multiple_ack_never_covers_a_persistent_message_before_its_commit() {
     let mut story = from_memory(true);
     let publishes =
         [publish("q", "1"), publish("q", "2"), persistent("q", "3"), publish("q", "4"), publish("quorum", "5")];
-    story.say(1, 1, publishes).skip().receive_to(8).commit_to(5, 5).commit_to(6, 6).commit().expect(expect![[r#"
-        received 8
+    story.say(1, 1, publishes).skip().receive_to(9).commit_to(6, 6).commit_to(7, 7).commit().expect(expect![[r#"
+        received 9
         1/1 > confirm up to 2
-        committed 5, confirmable 5
         committed 6, confirmable 6
+        committed 7, confirmable 7
         1/1 > confirm up to 4
-        committed 8, confirmable 8
+        committed 9, confirmable 9
         1/1 > confirm 5
     "#]]);
 }
@@ -49,9 +49,9 @@ fn a_multiple_ack_never_covers_a_persistent_message_before_its_commit() {
 #[test]
 fn the_commit_alone_confirms_a_transient_message_unless_too_few_replicas_are_in_sync() {
     let mut story = from_memory(true);
-    story.say(1, 1, [publish("q", "1")]).skip().commit_to(4, 3).commit().expect(expect![[r#"
-        committed 4, confirmable 3
-        committed 4, confirmable 4
+    story.say(1, 1, [publish("q", "1")]).skip().commit_to(5, 4).commit().expect(expect![[r#"
+        committed 5, confirmable 4
+        committed 5, confirmable 5
         1/1 > confirm 1
     "#]]);
 }
@@ -59,9 +59,9 @@ fn the_commit_alone_confirms_a_transient_message_unless_too_few_replicas_are_in_
 #[test]
 fn receipts_release_nothing_without_the_option() {
     let mut story = from_memory(false);
-    story.say(1, 1, [publish("q", "1")]).skip().receive_to(4).commit().expect(expect![[r#"
-        received 4
-        committed 4, confirmable 4
+    story.say(1, 1, [publish("q", "1")]).skip().receive_to(5).commit().expect(expect![[r#"
+        received 5
+        committed 5, confirmable 5
         1/1 > confirm 1
     "#]]);
 }
@@ -69,9 +69,9 @@ fn receipts_release_nothing_without_the_option() {
 #[test]
 fn a_transaction_waits_for_the_commit() {
     let mut story = from_memory(true);
-    story.say(1, 2, [TxSelect, publish("t", "1"), TxCommit]).skip().receive_to(4).commit().expect(expect![[r#"
-        received 4
-        committed 4, confirmable 4
+    story.say(1, 2, [TxSelect, publish("t", "1"), TxCommit]).skip().receive_to(5).commit().expect(expect![[r#"
+        received 5
+        committed 5, confirmable 5
         1/2 > tx.commit-ok
     "#]]);
 }
@@ -88,8 +88,8 @@ fn the_duplicate_of_a_persistent_message_waits_for_the_commit() {
     story.say(1, 1, [publish_with("amq.fanout", "", "again", "", &properties)]).skip();
     let last = story.core.last_index().0;
     story.receive_to(last).commit().expect(expect![[r#"
-        received 8
-        committed 8, confirmable 8
+        received 9
+        committed 9, confirmable 9
         1/1 > confirm 1
     "#]]);
 }

@@ -125,9 +125,9 @@ fn browsing_pages_through_committed_messages_and_changes_nothing() {
         assert!(page.messages.iter().all(|it| it.message.is_none()));
         (brief.collect::<Vec<_>>(), page.next)
     };
-    let first = vec![(3, MessageState::Unacknowledged, 0, false), (4, MessageState::Ready, 1, true)];
-    assert_eq!(page(0, 2), (first, Some(Index(4))));
-    assert_eq!(page(4, 1), (vec![(5, MessageState::Ready, 0, false)], None));
+    let first = vec![(4, MessageState::Unacknowledged, 0, false), (5, MessageState::Ready, 1, true)];
+    assert_eq!(page(0, 2), (first, Some(Index(5))));
+    assert_eq!(page(5, 1), (vec![(6, MessageState::Ready, 0, false)], None));
     assert_eq!(page(u64::MAX, 1), (vec![], None));
     assert!(story.core.browse(&short("/"), &short("none"), Index(0), 1).is_none());
     assert!(story.core.browse(&short("none"), &short("a"), Index(0), 1).is_none());
@@ -136,7 +136,7 @@ fn browsing_pages_through_committed_messages_and_changes_nothing() {
 
 #[test]
 fn browsing_hides_bcc_keys_and_keeps_parts_in_the_log() {
-    let mut story = marked_story();
+    let mut story = story();
     let blind = with_header("a", "rest", "BCC", FieldValue::Array(vec![text_value("secret")]));
     story.say(1, 1, [declare("a", ""), part("first"), blind]);
     let browse = |story: &Story| story.core.browse(&short("/"), &short("a"), Index(0), 1).unwrap().messages.remove(0);
@@ -155,7 +155,7 @@ fn browsing_hides_bcc_keys_and_keeps_parts_in_the_log() {
 
 #[test]
 fn a_retained_dead_letter_is_listed_and_does_not_move() {
-    let mut story = marked_story();
+    let mut story = story();
     let rules = [
         ("x-dead-letter-exchange", text_value("missing")),
         ("x-dead-letter-strategy", text_value("at-least-once")),
@@ -181,9 +181,10 @@ fn the_first_request_moves_nothing_and_a_batch_is_one_transaction() {
     let last = story.ask(&at(&request("a", "b"), &first.cursor.unwrap()));
     assert_eq!(last, Ok(MoveReport { moved: 2, skipped: vec![], total: 2, remaining: 0, cursor: None }));
     story.expect(expect![[r#"
-        log 5 staged 'one' for #2
-        log 6 staged 'two' for #2 persistent
-        log 7 transaction of 2 staged, dequeue 3 4 from #1
+        log 6 staged 'one' for #3
+        log 7 staged 'two' for #3 persistent
+        log 8 transaction of 2 staged, dequeue 4 5 from #2
+        log 9 mark #3 up to 7
         2/1 > deliver 1 to c: 'one'
         2/1 > deliver 2 to c: 'two'
     "#]]);
@@ -251,7 +252,7 @@ fn everything_is_checked_again_after_messages_were_read_from_the_log() {
         let mut story = with_messages(&["one", "two"]);
         let batch = story.first_batch(&request("a", "b"));
         assert_eq!(story.evict().hold_loads().begin_move(&batch).slice(), MoveProgress::Waiting);
-        story.expect(expect!["load 3 4 for #1\n"]).say(2, 1, [command]).answer();
+        story.expect(expect!["load 4 5 for #2\n"]).say(2, 1, [command]).answer();
         story.finish_move().map(|it| (it.moved, Vec::from_iter(it.skipped.into_iter().map(|(_, reason)| reason))))
     };
     assert_eq!(while_loading(get("a", "")), Ok((1, vec![SkipReason::Unacknowledged])));
@@ -267,14 +268,14 @@ fn a_large_message_is_copied_and_keeps_its_place_in_the_order() {
     story.say(1, 1, [part("one"), part("two"), publish("a", "rest"), publish("a", "after")]).evict().skip();
     assert_eq!(story.run_move(&request("a", "b")), (3, vec![]));
     story.expect(expect![[r#"
-        log 8 staged 'before' for #2
-        log 9 transaction of 1 staged, dequeue 3 from #1
-        log 10 part 'one'
-        log 11 part 'two'
-        log 12 staged [10] [11] 'rest' for #2
-        log 13 transaction of 1 staged, dequeue 6 from #1
-        log 14 staged 'after' for #2
-        log 15 transaction of 1 staged, dequeue 7 from #1
+        log 9 staged 'before' for #3
+        log 10 transaction of 1 staged, dequeue 4 from #2
+        log 11 part 'one'
+        log 12 part 'two'
+        log 13 staged [11] [12] 'rest' for #3
+        log 14 transaction of 1 staged, dequeue 7 from #2
+        log 15 staged 'after' for #3
+        log 16 transaction of 1 staged, dequeue 8 from #2
     "#]]);
     assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
 }
@@ -295,7 +296,7 @@ fn copied_parts_are_discarded_if_their_message_does_not_move() {
         assert_eq!(story.answer_parts().slice(), MoveProgress::Waiting);
         interrupt(story.skip());
         let text = story.answer_parts().take_text();
-        assert!(text.ends_with(" discard 6\n") && !text.contains("staged"), "{text}");
+        assert!(text.ends_with(" discard 7\n") && !text.contains("staged"), "{text}");
     }
 }
 
@@ -372,8 +373,8 @@ fn a_redriven_message_gets_its_address_and_a_new_ttl_and_is_not_redriven_twice()
     let (_, message) = story.wait(9).messages("work").remove(0);
     assert_eq!((message.exchange, message.routing_key), (short("amq.topic"), short("order.new")));
     story.skip().wait(1).expect(expect![[r#"
-        log 11 staged 'm' (expired in work x2) for #2
-        log 12 transaction of 1 staged, dequeue 9 from #1
+        log 12 staged 'm' (expired in work x2) for #3
+        log 13 transaction of 1 staged, dequeue 10 from #2
     "#]]);
     assert_eq!(story.run_move(&batch), (0, vec![]));
     assert_eq!(story.bodies("dead"), ["m"]);
@@ -418,7 +419,7 @@ fn a_redrive_follows_only_deaths_that_the_broker_wrote_also_after_a_move() {
 
 #[test]
 fn earlier_deaths_do_not_make_a_moved_message_a_dead_letter_cycle() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [expiring("a", "b"), expiring("b", "c"), declare("c", "")]);
     story.say(1, 1, [publish("a", "m")]).wait(100).wait(100);
     assert_eq!(story.run_move(&request("c", "a")), (1, vec![]));
@@ -427,7 +428,7 @@ fn earlier_deaths_do_not_make_a_moved_message_a_dead_letter_cycle() {
 
 #[test]
 fn properties_and_bcc_keys_are_kept() {
-    let mut story = marked_story();
+    let mut story = story();
     let blind = FieldValue::Array(vec![text_value("secret")]);
     let headers = Some(FieldTable::new().with("BCC", blind).with("x-death", died_in("b")));
     let properties = BasicProperties { headers, app_id: Some(short("app")), ..BasicProperties::default() };
@@ -470,7 +471,7 @@ fn a_cursor_is_refused_for_another_queue_and_after_the_log_may_have_lost_records
 
 #[test]
 fn a_move_waits_while_a_session_may_claim_messages() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [declare("a", ""), declare("b", ""), publish("a", "m")]);
     let batch = story.first_batch(&request("a", "b"));
     let attach = Attach { secret: vec![7; 32].into(), generation: 1, timeout_ms: 10_000, received: 0, resume: false };
@@ -507,7 +508,7 @@ fn a_deletion_is_one_record_spares_delivered_messages_and_can_be_repeated_on_a_s
 
 #[test]
 fn a_deletion_needs_read_permission_and_current_ids_and_makes_no_dead_letter() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [expiring("a", "b"), declare("b", ""), part("large"), publish("a", "m")]);
     story.administer([add_user("anna"), permit("anna", "/", [".*", ".*", "^b$"])]);
     let request = MoveRequest { user: "anna".into(), account: Account::Recorded, ..deletion(&story, &[0]) };
@@ -524,11 +525,10 @@ fn a_deletion_needs_read_permission_and_current_ids_and_makes_no_dead_letter() {
 #[test]
 fn a_moved_message_keeps_the_annotations_of_its_consumers() {
     let mut story = story();
-    story.core.set_cluster_version(6);
     story.say(1, 1, [declare("from", ""), declare("to", ""), publish("from", "m")]);
     let (queue, message) = (story.core.find_queue(&short("/"), &short("from")).unwrap(), story.messages("from")[0].0);
     let (headers, mut out) = (FieldTable::new().with("x-opt-tries", 3).to_bytes().slice(4..), Outputs::default());
-    story.core.append(understudy_record::ExtendedRecord::Annotations { queue, message, headers }.into(), &mut out);
+    story.core.append(understudy_record::Record::Annotations { queue, message, headers }, &mut out);
     assert_eq!(story.end_step(out).run_move(&request("from", "to")), (1, Vec::new()));
     let headers = Properties::from_raw(story.messages("to")[0].1.properties.clone()).headers().unwrap();
     assert_eq!(headers.get("x-opt-tries").and_then(FieldValue::as_int), Some(3));
@@ -581,7 +581,7 @@ fn a_move_skips_a_message_with_a_damaged_part() {
 fn a_dead_letter_returns_to_the_queue_that_remembers_its_key() {
     for (request, is_rejected) in [(redrive("dead"), true), (request("dead", "q"), true), (request("dead", "q"), false)]
     {
-        let mut story = marked_story();
+        let mut story = story();
         let cache = vec![("x-message-deduplication", true.into()), ("x-cache-size", 9.into())];
         let rules = [cache, crate::balance::dies_to("", "dead")].concat();
         let headers = Some(FieldTable::new().with("x-deduplication-header", "k"));

@@ -1,17 +1,16 @@
 //! Paused queues.
 
-use understudy_core::{AdminCommand, PAUSES_SINCE};
+use understudy_core::AdminCommand;
 use understudy_protocol::{BasicProperties, FieldValue};
 
 use crate::harness::*;
 
 fn pause(pauses: bool) -> AdminCommand {
-    AdminCommand::pause_queue(short("/"), short("q"), pauses)
+    AdminCommand::PauseQueue { vhost: short("/"), queue: short("q"), pauses }
 }
 
 fn with_queue(fields: &[(&str, FieldValue)]) -> Story {
     let mut story = story();
-    story.core.set_cluster_version(PAUSES_SINCE);
     story.say(1, 1, [declare_with("q", "durable", arguments(fields))]).skip();
     story
 }
@@ -56,12 +55,4 @@ fn a_pause_survives_a_failover_and_a_snapshot_but_not_its_queue() {
     assert_eq!(drain(&mut story, "q"), ["b"]);
     story.administer([pause(true)]);
     assert_eq!(story.core.internal_parameters(&short("understudy.paused-queue")).len(), 1);
-}
-
-#[test]
-fn a_pause_is_refused_while_a_replica_would_ignore_it() {
-    let mut story = marked_story();
-    story.core.set_cluster_version(PAUSES_SINCE - 1);
-    let text = story.say(1, 1, [declare("q", "")]).administer([pause(true)]).take_text();
-    assert!(text.contains("refused: a paused queue needs cluster version 5"), "{text}");
 }

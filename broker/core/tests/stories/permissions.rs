@@ -76,17 +76,17 @@ fn each_operation_needs_the_same_permissions_as_in_rabbitmq() {
     expect![[r#"
         2/1 > channel.close 403 ACCESS_REFUSED - access to queue 'q' in vhost 'shop' refused for user 'anna' (50,10)
         2/1 > queue.declare-ok a1, 0 messages, 0 consumers
-        log 8 in @1: declare queue amq.gen-YRgw02QaaPlKaQ3MJdH0sA
+        log 9 in @2: declare queue amq.gen-YRgw02QaaPlKaQ3MJdH0sA
         2/1 > queue.declare-ok amq.gen-…, 0 messages, 0 consumers
         2/1 > queue.declare-ok q, 0 messages, 0 consumers
         2/1 > channel.close 403 ACCESS_REFUSED - access to exchange 'zz' in vhost 'shop' refused for user 'anna' (50,10)
-        log 9 in @1: declare queue a2
+        log 10 in @2: declare queue a2
         2/1 > queue.declare-ok a2, 0 messages, 0 consumers
         2/1 > channel.close 403 ACCESS_REFUSED - access to exchange 'x' in vhost 'shop' refused for user 'anna' (40,10)
-        log 10 in @1: declare direct exchange ax
+        log 11 in @2: declare direct exchange ax
         2/1 > exchange.declare-ok
         2/1 > channel.close 403 ACCESS_REFUSED - access to exchange 'nope' in vhost 'shop' refused for user 'anna' (40,10)
-        log 11 in @1: declare direct exchange ay
+        log 12 in @2: declare direct exchange ay
         2/1 > exchange.declare-ok
         2/1 > channel.close 403 ACCESS_REFUSED - access to queue 'q' in vhost 'shop' refused for user 'anna' (50,40)
         2/1 > channel.close 403 ACCESS_REFUSED - access to exchange 'x' in vhost 'shop' refused for user 'anna' (40,20)
@@ -96,15 +96,15 @@ fn each_operation_needs_the_same_permissions_as_in_rabbitmq() {
         2/1 > channel.close 403 ACCESS_REFUSED - access to exchange 'source' in vhost 'shop' refused for user 'anna' (50,20)
         2/1 > channel.close 403 ACCESS_REFUSED - access to queue 'q' in vhost 'shop' refused for user 'anna' (50,20)
         2/1 > channel.close 403 ACCESS_REFUSED - access to topic 'bob.x' in exchange 'amq.topic' in vhost 'shop' refused for user 'anna' (50,20)
-        log 12 in @1: bind #6 to amq.topic by 'anna.x'
+        log 13 in @2: bind #7 to amq.topic by 'anna.x'
         2/1 > queue.bind-ok
         2/1 > channel.close 403 ACCESS_REFUSED - operation not permitted on the default exchange (50,20)
         2/1 > channel.close 403 ACCESS_REFUSED - access to exchange 'source' in vhost 'shop' refused for user 'anna' (50,50)
         2/1 > channel.close 403 ACCESS_REFUSED - access to exchange 'x' in vhost 'shop' refused for user 'anna' (40,30)
         2/1 > channel.close 403 ACCESS_REFUSED - access to exchange 'x' in vhost 'shop' refused for user 'anna' (40,30)
-        log 13 in @1: bind exchange ax to ax by 'k'
+        log 14 in @2: bind exchange ax to ax by 'k'
         2/1 > exchange.bind-ok
-        log 14 publish 'x' to #6
+        log 15 publish 'x' to #7
         2/1 > channel.close 403 ACCESS_REFUSED - access to topic 'bad' in exchange 'amq.topic' in vhost 'shop' refused for user 'anna' (60,40)
         2/1 > channel.close 403 ACCESS_REFUSED - access to exchange 'xx' in vhost 'shop' refused for user 'anna' (60,40)
         2/1 > channel.close 404 NOT_FOUND - no exchange 'amissing' in vhost 'shop' (60,40)
@@ -163,8 +163,8 @@ fn user_id_must_match_the_publisher_unless_it_is_an_impersonator() {
     story.say(2, 2, [publish()]);
     story.expect(expect![[r#"
         2/1 > channel.close 406 PRECONDITION_FAILED - user_id property set to 'bob' but authenticated user was 'anna' (60,40)
-        log 8 user anna ["impersonator"]
-        log 9 publish '' to #6
+        log 9 user anna ["impersonator"]
+        log 10 publish '' to #7
     "#]]);
 }
 
@@ -180,16 +180,16 @@ fn permission_changes_apply_immediately_to_open_connections() {
     let clear = || AdminCommand::ClearPermission { user: short("anna"), vhost: short("shop") };
     story.administer([clear(), clear()]).say(2, 6, [publish("a1", "4")]).enter(3, "anna", "shop");
     story.expect(expect![[r#"
-        log 9 permit anna in @1 '' '^z' ''
+        log 10 permit anna in @2 '' '^z' ''
         2/2 > channel.close 403 ACCESS_REFUSED - access to exchange 'amq.default' in vhost 'shop' refused for user 'anna' (60,40)
-        log 10 permit anna in @1 '.*' '.*' '.*'
-        log 11 publish '3' to #6
-        log 12 in @1: declare queue new
+        log 11 permit anna in @2 '.*' '.*' '.*'
+        log 12 publish '3' to #7
+        log 13 in @2: declare queue new
         2/3 > queue.declare-ok new, 0 messages, 0 consumers
         2/4 > channel.close 403 ACCESS_REFUSED - access to topic 'bad' in exchange 'amq.topic' in vhost 'shop' refused for user 'anna' (60,40)
-        log 13 free topics of amq.topic in @1 for anna
+        log 14 free topics of amq.topic in @2 for anna
         as it was
-        log 14 forbid anna in @1
+        log 15 forbid anna in @2
         2/6 > channel.close 403 ACCESS_REFUSED - access to exchange 'amq.default' in vhost 'shop' refused for user 'anna' (60,40)
         3 refused: 530 NOT_ALLOWED - access to vhost 'shop' refused for user 'anna' (10,40)
     "#]]);
@@ -220,17 +220,17 @@ fn deleting_a_user_closes_its_connections_after_the_commit() {
     story.administer([AdminCommand::DeleteUser { name: short("anna") }]);
     story.say(2, 1, [declare("a4", "")]).enter(5, "anna", "shop");
     story.expect(expect![[r#"
-        log 9 delete queue #8
-        log 10 delete user anna
+        log 10 delete queue #9
+        log 11 delete user anna
         5 refused: 530 NOT_ALLOWED - access to vhost 'shop' refused for user 'anna' (10,40)
     "#]]);
     story.commit().close_connection(2).say(3, 1, [declare("b", "")]).commit();
     story.administer([AdminCommand::DeleteUser { name: short("anna") }]);
     story.expect(expect![[r#"
-        committed 10, confirmable 10
-        2/0 > connection.close 320 CONNECTION_FORCED - user 'anna' is deleted (0,0)
-        log 11 in @1: declare queue b
         committed 11, confirmable 11
+        2/0 > connection.close 320 CONNECTION_FORCED - user 'anna' is deleted (0,0)
+        log 12 in @2: declare queue b
+        committed 12, confirmable 12
         3/1 > queue.declare-ok b, 0 messages, 0 consumers
         refused: there is no user 'anna'
     "#]]);
@@ -272,18 +272,18 @@ fn the_built_in_guest_has_full_access_until_it_is_stored_or_deleted() {
     story.say(1, 1, [declare("r", "")]).say(2, 1, [declare("r", "")]);
     story.expect(expect![[r#"
         differs: user 'guest' exists already
-        log 2 user anna []
-        log 3 declare queue q
+        log 3 user anna []
+        log 4 declare queue q
         1/1 > queue.declare-ok q, 0 messages, 0 consumers
-        log 4 user guest ["administrator"]
-        log 5 permit guest in @0 '.*' '.*' '.*'
-        log 6 permit guest in @1 '.*' '.*' '.*'
-        log 7 user guest ["administrator"]
-        log 8 declare queue r
+        log 5 user guest ["administrator"]
+        log 6 permit guest in @0 '.*' '.*' '.*'
+        log 7 permit guest in @2 '.*' '.*' '.*'
+        log 8 user guest ["administrator"]
+        log 9 declare queue r
         1/1 > queue.declare-ok r, 0 messages, 0 consumers
-        log 9 permit guest in @0 '^a' '' ''
+        log 10 permit guest in @0 '^a' '' ''
         1/1 > channel.close 403 ACCESS_REFUSED - access to queue 'r' in vhost '/' refused for user 'guest' (50,10)
-        log 10 in @1: declare queue r
+        log 11 in @2: declare queue r
         2/1 > queue.declare-ok r, 0 messages, 0 consumers
     "#]]);
     let mut story = crate::harness::story();
@@ -291,7 +291,7 @@ fn the_built_in_guest_has_full_access_until_it_is_stored_or_deleted() {
     story.administer([AdminCommand::DeleteUser { name: short("guest") }]).enter(2, "guest", "/");
     story.administer([AdminCommand::DeleteUser { name: short("guest") }]);
     story.expect(expect![[r#"
-        log 1 delete user guest
+        log 2 delete user guest
         1/0 > connection.close 320 CONNECTION_FORCED - user 'guest' is deleted (0,0)
         2 refused: 530 NOT_ALLOWED - access to vhost '/' refused for user 'guest' (10,40)
         refused: there is no user 'guest'
@@ -311,13 +311,13 @@ fn user_limits_apply_to_new_connections_and_channels() {
     story.close_connection(2).administer([set(Limit::MaxChannels, None)]).enter(4, "anna", "/");
     story.open_channel(4, 1).open_channel(4, 2).open_channel(4, 3).say(4, 3, [declare("q", "")]);
     story.expect(expect![[r#"
-        log 9 limit anna to Some(2) connections, None channels
-        log 10 limit anna to Some(2) connections, Some(2) channels
+        log 10 limit anna to Some(2) connections, None channels
+        log 11 limit anna to Some(2) connections, Some(2) channels
         refused: max-queues applies to virtual hosts, not to users
         4 refused: 530 NOT_ALLOWED - connection refused for user 'anna': user connection limit (2) is reached (10,40)
         2/2 > connection.close 530 NOT_ALLOWED - number of channels opened for user 'anna' has reached the maximum allowed user limit of (2) (0,0)
-        log 11 limit anna to Some(2) connections, None channels
-        log 12 declare queue q
+        log 12 limit anna to Some(2) connections, None channels
+        log 13 declare queue q
         4/3 > queue.declare-ok q, 0 messages, 0 consumers
     "#]]);
 }
@@ -338,7 +338,7 @@ fn invalid_changes_are_refused_and_redundant_ones_are_not_logged() {
         refused: '(' is not a valid pattern: unclosed group
         as it was
         refused: '{' is not a valid pattern: repetition operator missing expression
-        log 8 user anna ["monitoring"]
+        log 9 user anna ["monitoring"]
         as it was
         refused: there is no user 'bob'
     "#]]);
@@ -353,7 +353,6 @@ fn consumers_are_checked_in_slices_when_their_permission_changes() {
         story.say(1, 1, [declare(&name, ""), consume(&name, &name, "")]);
     }
     let mut out = Outputs::default();
-    story.core.set_cluster_version(4);
     story.core.administer(permit("anna", "/", ["", "", r"^([\w-]+\.?)+(?<=\.dlq)$"]), &mut out).unwrap();
     assert_eq!(story.core.consumer_count(), 9);
     while story.core.continue_administration(&mut out) {}
@@ -402,7 +401,6 @@ fn a_delay_exchange_needs_the_permissions_of_its_target() {
         (least, publish_to(topic, "w.1", ""), true),
     ] {
         let mut story = of_anna();
-        story.core.set_cluster_version(4);
         story.say(1, 1, [exchange("secret", "fanout", ""), exchange("apart", "fanout", "internal")]);
         story.say(1, 1, ["amq.topic", "secret"].map(|name| declare_delay(name, name)));
         story.administer([permit("anna", "shop", patterns)]).enter(2, "anna", "shop").skip();

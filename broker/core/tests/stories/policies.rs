@@ -33,19 +33,19 @@ fn lowering_a_limit_drops_messages_and_lifting_it_restores_none() {
     story.administer([policy("short", "^b", 0, &[("max-length", number(1))])]).say(1, 1, publishes("a", 5..=6));
     story.administer([clear_policy("short"), clear_policy("short")]).say(1, 1, publishes("b", 4..=5));
     story.expect(expect![[r#"
-        log 10 policy short in @0 for all '^a', priority 0
-        log 11 dequeue 3 4 from #1
-        log 12 policy short in @0 for all '^a', priority 0
-        log 13 dequeue 5 from #1
+        log 11 policy short in @0 for all '^a', priority 0
+        log 12 dequeue 4 5 from #2
+        log 13 policy short in @0 for all '^a', priority 0
+        log 14 dequeue 6 from #2
         as it was
-        log 14 policy short in @0 for all '^b', priority 0
-        log 15 dequeue 7 8 from #2
-        log 16 publish '5' to #1
-        log 17 publish '6' to #1
+        log 15 policy short in @0 for all '^b', priority 0
+        log 16 dequeue 8 9 from #3
+        log 17 publish '5' to #2
+        log 18 publish '6' to #2
         refused: there is no policy 'short' in virtual host '/'
-        log 18 delete policy short in @0
-        log 19 publish '4' to #2
-        log 20 publish '5' to #2
+        log 19 delete policy short in @0
+        log 20 publish '4' to #3
+        log 21 publish '5' to #3
     "#]]);
     assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
 }
@@ -62,18 +62,19 @@ fn only_the_highest_priority_policy_applies_and_an_operator_policy_caps_it() {
     // The other keys of the lower-priority policy are ignored, so no message expires.
     story.say(1, 1, [get("a", "no-ack")]).wait(10).say(1, 1, [declare("a", "passive")]);
     story.expect(expect![[r#"
-        log 11 dequeue 7 from #4
+        log 12 mark #5 up to 8
+        log 13 dequeue 8 from #5
         1/1 > get-ok 1: '2', 2 left
         1/1 > queue.declare-ok a, 2 messages, 0 consumers
     "#]]);
     story.administer([operator(policy("bound", "^a", 0, &[("max-length", number(2)), ("message-ttl", number(9))]))]);
     story.say(1, 1, publishes("a", 5..=5)).wait(9);
     story.expect(expect![[r#"
-        log 12 operator policy bound in @0 for all '^a', priority 0
-        log 13 it is 1000010
-        log 14 publish '5' to #4
-        log 15 dequeue 8 from #4
-        log 16 dequeue 14 from #4
+        log 14 operator policy bound in @0 for all '^a', priority 0
+        log 15 it is 1000010
+        log 16 publish '5' to #5
+        log 17 dequeue 9 from #5
+        log 18 dequeue 16 from #5
     "#]]);
     // An operator policy also applies on its own. It does not raise a lower limit that another policy sets.
     story.administer([clear_policy("high"), clear_policy("same"), clear_policy("low")]).skip();
@@ -81,10 +82,10 @@ fn only_the_highest_priority_policy_applies_and_an_operator_policy_caps_it() {
     story.administer([operator(policy("bound", "^a", 0, &[("max-length", number(5))]))]);
     story.administer([policy("low", "", 0, &[("max-length", number(0))])]);
     story.expect(expect![[r#"
-        log 20 operator policy bound in @0 for all '^a', priority 0
-        log 21 operator policy bound in @0 for all '^a', priority 0
-        log 22 policy low in @0 for all '', priority 0
-        log 23 dequeue 9 from #4
+        log 22 operator policy bound in @0 for all '^a', priority 0
+        log 23 operator policy bound in @0 for all '^a', priority 0
+        log 24 policy low in @0 for all '', priority 0
+        log 25 dequeue 10 from #5
     "#]]);
 }
 
@@ -115,20 +116,20 @@ fn arguments_and_policies_together() {
     story.say(1, 1, [select()]).say(1, 1, publishes("c", 1..=3)).say(1, 1, publishes("q", 1..=3));
     story.expect(expect![[r#"
         1/1 > confirm.select-ok
-        log 4 publish '1' to #1
-        log 5 publish '2' to #1
+        log 5 publish '1' to #2
+        log 6 publish '2' to #2
         1/1 > refuse 3
         1/1 > confirm up to 2
-        log 6 publish '1' to #2
-        log 7 publish '2' to #2
-        log 8 publish '3' to #2
-        log 9 dequeue 6 from #2
+        log 7 publish '1' to #3
+        log 8 publish '2' to #3
+        log 9 publish '3' to #3
+        log 10 dequeue 7 from #3
         1/1 > confirm up to 6
     "#]]);
     story.administer([policy("p", "", 0, &[("max-length", number(1)), ("overflow", text_value("drop-head"))])]);
     story.expect(expect![[r#"
-        log 10 policy p in @0 for all '', priority 0
-        log 11 dequeue 7 from #2
+        log 11 policy p in @0 for all '', priority 0
+        log 12 dequeue 8 from #3
     "#]]);
 }
 
@@ -183,8 +184,8 @@ fn a_policy_applies_only_to_selected_queue_types_that_support_its_keys() {
         story.skip().administer([for_what(policy("p", "", 0, &drop), apply_to)]).administer([clear_policy("p")]);
         let text = story.take_text();
         let gone = |queue: &str| text.contains(&format!("from #{queue}"));
-        assert_eq!(gone("1"), apply_to != ApplyTo::QuorumQueues, "{text}");
-        assert_eq!(gone("2"), apply_to != ApplyTo::ClassicQueues, "{text}");
+        assert_eq!(gone("2"), apply_to != ApplyTo::QuorumQueues, "{text}");
+        assert_eq!(gone("3"), apply_to != ApplyTo::ClassicQueues, "{text}");
     }
     for (apply_to, also, classic, quorum) in [
         (ApplyTo::Exchanges, "max-length-bytes", false, false),
@@ -196,8 +197,8 @@ fn a_policy_applies_only_to_selected_queue_types_that_support_its_keys() {
         let drop = [drop[0].clone(), (also, number(1_000_000))];
         story.skip().administer([for_what(policy("p", "", 0, &drop), apply_to)]).administer([clear_policy("p")]);
         let text = story.take_text();
-        assert_eq!(text.contains("from #1"), classic, "{also}: {text}");
-        assert_eq!(text.contains("from #2"), quorum, "{also}: {text}");
+        assert_eq!(text.contains("from #2"), classic, "{also}: {text}");
+        assert_eq!(text.contains("from #3"), quorum, "{also}: {text}");
     }
 }
 
@@ -219,13 +220,15 @@ fn policies_set_the_dead_letter_and_alternate_exchanges() {
     story.administer([clear_policy("dlx"), clear_policy("ae")]);
     story.say(1, 1, [publish_to("amq.direct", "nobody", "4"), get("a", ""), nack(2, false, false)]);
     story.expect(expect![[r#"
-        log 10 publish '3' to #3
-        log 11 staged '1' (rejected in a x1) for #2
-        log 12 transaction of 1 staged, dequeue 8 from #1
+        log 11 publish '3' to #4
+        log 12 mark #2 up to 9
+        log 13 staged '1' (rejected in a x1) for #3
+        log 14 transaction of 1 staged, dequeue 9 from #2
         1/1 > get-ok 1: '1', 1 left
-        log 13 delete policy dlx in @0
-        log 14 delete policy ae in @0
-        log 15 dequeue 9 from #1
+        log 15 delete policy dlx in @0
+        log 16 delete policy ae in @0
+        log 17 mark #2 up to 10
+        log 18 dequeue 10 from #2
         1/1 > get-ok 2: '2', 0 left
     "#]]);
 }
@@ -241,10 +244,10 @@ fn clearing_the_policy_cancels_a_large_dead_letter_in_progress() {
     story.hold_parts().say(1, 1, [get("a", ""), nack(1, false, false)]).answer_parts().skip();
     story.administer([clear_policy("dlx")]).answer_parts();
     story.expect(expect![[r#"
-        log 8 delete policy dlx in @0
-        log 9 part 'two'
-        log 10 discard 7 9
-        log 11 dequeue 6 from #1
+        log 10 delete policy dlx in @0
+        log 11 part 'two'
+        log 12 discard 9 11
+        log 13 dequeue 7 from #2
     "#]]);
 }
 
@@ -256,13 +259,13 @@ fn queue_expiry_follows_policy_changes() {
     story.administer([policy("p", "", 0, &[("expires", number(50))])]).wait(40);
     story.administer([policy("p", "", 0, &[("expires", number(50)), ("max-length", number(9))])]).skip().wait(10);
     story.expect(expect![[r#"
-        log 5 delete queue #1
+        log 6 delete queue #2
     "#]]);
     story.say(1, 1, [declare("a", "")]).administer([clear_policy("p")]).wait(1000).say(1, 1, [declare("a", "passive")]);
     story.expect(expect![[r#"
-        log 6 declare queue a
+        log 7 declare queue a
         1/1 > queue.declare-ok a, 0 messages, 0 consumers
-        log 7 delete policy p in @0
+        log 8 delete policy p in @0
         1/1 > queue.declare-ok a, 0 messages, 0 consumers
     "#]]);
 }
@@ -276,15 +279,15 @@ fn the_replication_mode_is_fixed_when_a_queue_is_declared() {
     story.say(1, 1, [declare("a", ""), declare_with("b", "", own), exchange("x", "fanout", "")]);
     story.administer([clear_policy("p")]).say(1, 1, [declare("a", ""), declare("c", ""), publish("a", "1")]);
     story.expect(expect![[r#"
-        log 2 declare queue a replicated as configuration
-        log 3 declare queue b not replicated
-        log 4 declare fanout exchange x replicated as configuration
+        log 3 declare queue a replicated as configuration
+        log 4 declare queue b not replicated
+        log 5 declare fanout exchange x replicated as configuration
         1/1 > queue.declare-ok a, 0 messages, 0 consumers
         1/1 > queue.declare-ok b, 0 messages, 0 consumers
         1/1 > exchange.declare-ok
-        log 5 delete policy p in @0
-        log 6 declare queue c
-        log 7 publish '1' to here #2
+        log 6 delete policy p in @0
+        log 7 declare queue c
+        log 8 publish '1' to here #3
         1/1 > queue.declare-ok a, 0 messages, 0 consumers
         1/1 > queue.declare-ok c, 0 messages, 0 consumers
     "#]]);
@@ -297,8 +300,9 @@ fn a_policy_sets_the_consumer_timeout() {
     story.say(1, 1, [declare("a", ""), publish("a", "1"), consume("a", "c", "")]).skip();
     story.administer([policy("p", "", 0, &[("consumer-timeout", number(120_000))])]).wait(100_000).wait(120_000);
     story.expect(expect![[r#"
-        log 4 policy p in @0 for all '', priority 0
-        log 5 requeue 3 in #2
+        log 6 policy p in @0 for all '', priority 0
+        log 7 Defer { queue: QueueId(Index(3)), messages: [Deferral { message: Index(4), due_ms: 0, failures: 0 }], is_staged: true, is_replicated: true }
+        log 8 requeue 4 in #3
         1/1 > channel.close 406 PRECONDITION_FAILED - delivery acknowledgement on channel 1 timed out. Timeout value used: 120000 ms. This timeout value can be configured, see consumers doc guide to learn more (0,0)
     "#]]);
 }
@@ -328,8 +332,8 @@ fn invalid_policies_are_refused_and_policies_match_only_in_their_vhost() {
         refused: there is no policy 'p' in virtual host '/'
         refused: there is no operator policy 'p' in virtual host '/'
         refused: there is no virtual host 'none'
-        log 1 create vhost shop
-        log 2 policy p in @0 for all '', priority 0
+        log 2 create vhost shop
+        log 3 policy p in @0 for all '', priority 0
     "#]]
     .assert_eq(&text);
     story.enter(2, "+root", "shop").say(2, 1, [declare("q", ""), publish("q", "1"), get("q", "")]);
@@ -357,13 +361,13 @@ fn a_snapshot_includes_policies_and_a_scrub_compares_them() {
     next.commit().skip().say(1, 1, publishes("q", 2..=4)).commit();
     next.wait(1000).commit();
     next.expect(expect![[r#"
-        log 9 publish '2' to #5
-        log 10 publish '3' to #5
-        log 11 publish '4' to #5
-        log 12 dequeue 7 9 from #5
-        committed 12, confirmable 12
-        log 13 dequeue 10 11 from #5
+        log 10 publish '2' to #6
+        log 11 publish '3' to #6
+        log 12 publish '4' to #6
+        log 13 dequeue 8 10 from #6
         committed 13, confirmable 13
+        log 14 dequeue 11 12 from #6
+        committed 14, confirmable 14
     "#]]);
 
     let mut out = understudy_core::Outputs::default();

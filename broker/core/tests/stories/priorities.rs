@@ -30,12 +30,13 @@ fn messages_go_to_the_highest_priority_consumer_with_room() {
         .skip()
         .say(3, 1, (1..=6).map(|n| publish("a", &n.to_string())))
         .expect(expect![[r#"
-            log 2 publish '1' to #1
-            log 3 publish '2' to #1
-            log 4 publish '3' to #1
-            log 5 publish '4' to #1
-            log 6 publish '5' to #1
-            log 7 publish '6' to #1
+            log 3 publish '1' to #2
+            log 4 publish '2' to #2
+            log 5 publish '3' to #2
+            log 6 publish '4' to #2
+            log 7 publish '5' to #2
+            log 8 publish '6' to #2
+            log 9 mark #2 up to 8
             1/1 > deliver 1 to high: '1'
             2/1 > deliver 1 to high-too: '2'
             1/1 > deliver 2 to high: '3'
@@ -47,10 +48,11 @@ fn messages_go_to_the_highest_priority_consumer_with_room() {
         .say(1, 1, [ack(1), ack(2)])
         .say(3, 1, [publish("a", "7"), publish("a", "8"), publish("a", "9")])
         .expect(expect![[r#"
-            log 8 dequeue 2 4 from #1
-            log 9 publish '7' to #1
-            log 10 publish '8' to #1
-            log 11 publish '9' to #1
+            log 10 dequeue 3 5 from #2
+            log 11 publish '7' to #2
+            log 12 publish '8' to #2
+            log 13 publish '9' to #2
+            log 14 mark #2 up to 13
             1/1 > deliver 5 to high: '7'
             1/1 > deliver 6 to high: '8'
             1/1 > deliver 7 to low: '9'
@@ -63,12 +65,13 @@ fn the_next_consumer_becomes_active_when_the_active_one_leaves() {
         .say(1, 1, [single_active("a"), consume("a", "x", ""), consume("a", "y", "")])
         .say(2, 1, [with_priority("a", "z", 1), publish("a", "1"), publish("a", "2")])
         .expect(expect![[r#"
-            log 1 declare queue a
+            log 2 declare queue a
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
             1/1 > consume-ok x
             1/1 > consume-ok y
-            log 2 publish '1' to #1
-            log 3 publish '2' to #1
+            log 3 publish '1' to #2
+            log 4 publish '2' to #2
+            log 5 mark #2 up to 4
             2/1 > consume-ok z
             1/1 > deliver 1 to x: '1'
             1/1 > deliver 2 to x: '2'
@@ -76,15 +79,16 @@ fn the_next_consumer_becomes_active_when_the_active_one_leaves() {
         // The next consumer waits until the cancelled consumer's deliveries are settled.
         .say(1, 1, [cancel("x"), publish("a", "3")])
         .expect(expect![[r#"
-            log 4 publish '3' to #1
+            log 6 publish '3' to #2
+            log 7 mark #2 up to 6
             1/1 > cancel-ok x
         "#]])
         .say(1, 1, [ack_to(2)])
         .close_connection(2)
         .expect(expect![[r#"
-            log 5 dequeue 2 3 from #1
+            log 8 dequeue 3 4 from #2
             2/1 > deliver 1 to z: '3'
-            log 6 requeue 4 in #1
+            log 9 requeue 6 in #2
             1/1 > deliver 3 to y: '3' redelivered x1
         "#]])
         .say(3, 1, [consume("a", "", "exclusive")])
@@ -104,13 +108,14 @@ fn the_next_active_consumer_begins_after_its_consume_ok() {
         .say(2, 1, [declare("other", ""), consume("a", "y", "")])
         .close_connection(1)
         .expect(expect![[r#"
-            log 2 publish '1' to #1
+            log 3 publish '1' to #2
+            log 4 mark #2 up to 3
             1/1 > consume-ok x
-            log 3 declare queue other
+            log 5 declare queue other
         "#]])
         .commit()
         .expect(expect![[r#"
-            committed 3, confirmable 3
+            committed 5, confirmable 5
             2/1 > queue.declare-ok other, 0 messages, 0 consumers
             2/1 > consume-ok y
             2/1 > deliver 1 to y: '1'
@@ -133,27 +138,30 @@ fn round_robin_order_is_kept_when_consumers_are_cancelled() {
         .close_connection(1)
         .say(2, 1, [cancel("low"), cancel("low-too")])
         .expect(expect![[r#"
-            log 2 publish 'a' to #1
-            log 3 publish 'b' to #1
+            log 3 publish 'a' to #2
+            log 4 publish 'b' to #2
+            log 5 mark #2 up to 4
             1/1 > deliver 1 to 1: 'a'
             1/1 > deliver 2 to 2: 'b'
             1/1 > cancel-ok 1
             1/1 > cancel-ok 3
-            log 4 publish '0' to #1
-            log 5 publish '1' to #1
-            log 6 publish '2' to #1
+            log 6 publish '0' to #2
+            log 7 publish '1' to #2
+            log 8 publish '2' to #2
+            log 9 mark #2 up to 8
             1/1 > deliver 3 to 4: '0'
             1/1 > deliver 4 to 2: '1'
             1/1 > deliver 5 to 4: '2'
             1/1 > cancel-ok 2
             1/1 > cancel-ok 4
-            log 7 publish '3' to #1
-            log 8 publish '4' to #1
-            log 9 publish '5' to #1
+            log 10 publish '3' to #2
+            log 11 publish '4' to #2
+            log 12 publish '5' to #2
+            log 13 mark #2 up to 12
             2/1 > deliver 1 to low: '3'
             2/1 > deliver 2 to low-too: '4'
             2/1 > deliver 3 to low: '5'
-            log 10 requeue 2 3 4 5 6 in #1
+            log 14 requeue 3 4 6 7 8 in #2
             2/1 > deliver 4 to low-too: 'a' redelivered x1
             2/1 > deliver 5 to low: 'b' redelivered x1
             2/1 > deliver 6 to low-too: '0' redelivered x1

@@ -37,7 +37,6 @@ pub(crate) fn keyed(keys: Range<i64>) -> impl Iterator<Item = Command> {
 
 fn limited(name: &str, value: &str) -> Story {
     let mut story = tenants();
-    story.core.set_cluster_version(6);
     story.core.set_memory_allowance(u64::MAX, u64::MAX);
     story.administer([quota(name, value)]).skip();
     story
@@ -154,10 +153,9 @@ fn open_transactions_must_fit_each_quota_together() {
 }
 
 #[test]
-fn a_quota_needs_a_known_name_a_number_and_version_6() {
+fn a_quota_needs_a_known_name_and_a_number() {
     let mut story = tenants();
     let mut answer = |name, value| story.administer([quota(name, value)]).take_text();
-    assert!(answer(MEMORY, "1").contains("unsupported: a quota needs cluster version 6"));
     assert_eq!(answer(MEMORY, ""), "as it was\n");
     assert!(answer("max-disk", "1").contains("use max-memory or max-stored-bytes"));
     for value in ["-1", "+1", "01", "1.5", "1Mi", "9223372036854775808"] {
@@ -166,11 +164,11 @@ fn a_quota_needs_a_known_name_a_number_and_version_6() {
 }
 
 #[test]
-fn the_expired_keys_of_a_queue_stop_blocking_its_vhost_from_version_6() {
+fn the_expired_keys_of_a_queue_stop_blocking_its_vhost() {
     let mut story = tenants();
     story.say(1, 1, cache("c", "all")).say(1, 1, keyed(0..5000)).wait(900).say(1, 1, keyed(5000..5010));
-    assert_eq!(blocked(story.say(1, 1, [purge("c")]).wait(200).wait(200)), ["/"]);
-    story.core.set_cluster_version(6);
+    assert_eq!(blocked(story.say(1, 1, [purge("c")]).wait(50)), ["/"]);
+    story.wait(350);
     assert_eq!(reason(story.wait(100)), "");
     assert_eq!(story.say(1, 1, keyed(4999..5010)).core.stats().messages_ready, 1);
     assert_eq!((story.replica().digest(), story.core.links_index()), (story.core.digest(), None));

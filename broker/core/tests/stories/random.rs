@@ -260,11 +260,8 @@ struct World {
 }
 
 impl World {
-    /// A quarter of the histories use an earlier cluster version.
-    fn new(events: &[Event]) -> Self {
-        let version = if events.len().is_multiple_of(4) { understudy_core::DELIVERY_MARKS_SINCE } else { 6 };
-        let mut core = promoted(Core::new(1));
-        core.set_cluster_version(version);
+    fn new() -> Self {
+        let core = promoted(Core::new(1));
         Self {
             scrub: core.begin_scrub(),
             core,
@@ -537,7 +534,7 @@ proptest! {
 
     #[test]
     fn replicas_agree_whatever_clients_do(events in proptest::collection::vec(event(), 1..250)) {
-        let mut world = World::new(&events);
+        let mut world = World::new();
         events.into_iter().for_each(|event| world.happen(event));
         world.finish_sync();
         world.finish_checkpoint();
@@ -575,7 +572,7 @@ proptest! {
         places in proptest::collection::vec(any::<usize>(), 8),
         messages in 1..5_usize,
     ) {
-        let mut world = World::new(&events);
+        let mut world = World::new();
         events.into_iter().for_each(|event| world.happen(event));
         let mut altered: Vec<_> = places.into_iter().filter_map(|place| world.altered(place)).collect();
         let (mut pass, mut out) = (world.core.begin_scrub(), Outputs::default());
@@ -590,7 +587,7 @@ proptest! {
     #[test]
     fn the_same_history_gives_the_same_records_and_effects(events in proptest::collection::vec(event(), 1..100)) {
         let stories = [events.clone(), events].map(|events| {
-            let mut world = World::new(&events);
+            let mut world = World::new();
             events.into_iter().for_each(|event| world.happen(event));
             world.story
         });

@@ -38,20 +38,22 @@ fn messages_are_delivered_by_priority_and_then_oldest_first() {
         .say(1, 1, [urgent("a", "late", 4), ack_to(0)])
         .say(1, 1, [ack_to(0)])
         .expect(expect![[r#"
+            log 9 mark #2 priority 5 up to 6, #2 priority 2 up to 8, #2 up to 7
             1/1 > qos-ok
             1/1 > consume-ok c
             1/1 > deliver 1 to c: 'nine'
             1/1 > deliver 2 to c: 'five'
-            log 8 requeue 5 in #1
+            log 10 requeue 6 in #2
             1/1 > deliver 3 to c: 'five' redelivered x1
-            log 9 dequeue 4 5 from #1
+            log 11 dequeue 5 6 from #2
             1/1 > deliver 4 to c: 'two'
             1/1 > deliver 5 to c: 'two again'
-            log 10 publish 'late' to #1
-            log 11 dequeue 3 7 from #1
+            log 12 publish 'late' to #2
+            log 13 dequeue 4 8 from #2
+            log 14 mark #2 priority 4 up to 12
             1/1 > deliver 6 to c: 'late'
             1/1 > deliver 7 to c: 'none'
-            log 12 dequeue 10 2 from #1
+            log 15 dequeue 12 3 from #2
             1/1 > deliver 8 to c: 'zero'
         "#]]);
 }
@@ -90,16 +92,18 @@ fn evicted_messages_are_delivered_in_the_same_order() {
         .say(1, 1, [ack(2)])
         .say(1, 1, [ack(3)])
         .expect(expect![[r#"
+            log 9 mark #2 priority 5 up to 6, #2 priority 2 up to 8, #2 up to 7
             1/1 > qos-ok
             1/1 > consume-ok c
-            load 2 3 4 5 6 7 for #1
+            load 3 4 5 6 7 8 for #2
             1/1 > deliver 1 to c: 'nine'
-            log 8 publish 'late' to #1
-            log 9 dequeue 4 from #1
+            log 10 publish 'late' to #2
+            log 11 dequeue 5 from #2
+            log 12 mark #2 priority 4 up to 10
             1/1 > deliver 2 to c: 'five'
-            log 10 dequeue 5 from #1
+            log 13 dequeue 6 from #2
             1/1 > deliver 3 to c: 'late'
-            log 11 dequeue 8 from #1
+            log 14 dequeue 10 from #2
             1/1 > deliver 4 to c: 'two'
         "#]]);
 }
@@ -109,13 +113,13 @@ fn evicted_messages_are_delivered_in_the_same_order() {
 fn a_full_queue_drops_the_lowest_priority_first() {
     story().say(1, 1, [ranked("a", &[("x-max-length", FieldValue::I32(3))])]).skip().say(1, 1, mixed()).expect(
         expect![[r#"
-            log 2 publish 'none' to #1
-            log 3 publish 'two' to #1
-            log 4 publish 'nine' to #1
-            log 5 publish 'five' to #1
-            log 6 publish 'zero' to #1
-            log 7 publish 'two again' to #1
-            log 8 dequeue 2 3 6 from #1
+            log 3 publish 'none' to #2
+            log 4 publish 'two' to #2
+            log 5 publish 'nine' to #2
+            log 6 publish 'five' to #2
+            log 7 publish 'zero' to #2
+            log 8 publish 'two again' to #2
+            log 9 dequeue 3 4 7 from #2
         "#]],
     );
 }
@@ -131,7 +135,8 @@ fn a_purge_removes_all_priorities_and_keeps_unacknowledged_messages() {
         .skip()
         .say(1, 1, [declare("a", "passive"), nack(1, false, true)])
         .expect(expect![[r#"
-            log 9 requeue 4 in #1
+            log 11 requeue 5 in #2
+            log 12 mark #2 priority 5 up to 5, #2 priority 2 up to 0, #2 up to 0
             1/1 > queue.declare-ok a, 0 messages, 1 consumers
             1/1 > deliver 2 to c: 'nine' redelivered x1
         "#]]);

@@ -5,9 +5,7 @@ use std::ops::Range;
 
 use expect_test::expect;
 use proptest::prelude::*;
-use understudy_core::{
-    Command, ConnectionId, Core, DELIVERY_MARKS_SINCE, GETS_BEFORE_LOOK_AHEAD, MAX_LOOK_AHEAD, MIN_LOOK_AHEAD, Outputs,
-};
+use understudy_core::{Command, ConnectionId, Core, GETS_BEFORE_LOOK_AHEAD, MAX_LOOK_AHEAD, MIN_LOOK_AHEAD, Outputs};
 use understudy_protocol::{BasicProperties, FieldValue};
 use understudy_record::Record;
 
@@ -61,12 +59,12 @@ fn numbers(range: Range<usize>) -> Vec<usize> {
 
 #[test]
 fn a_queue_that_had_no_consumer_has_nothing_flagged() {
-    assert_eq!(flagged(&with_backlog(marked_story(), 300)), []);
+    assert_eq!(flagged(&with_backlog(story(), 300)), []);
 }
 
 #[test]
 fn a_failover_flags_the_unacknowledged_and_the_look_ahead() {
-    let mut story = with_backlog(marked_story(), 300);
+    let mut story = with_backlog(story(), 300);
     story.say(2, 1, [qos(10, false), consume("a", "c", "")]).say(2, 1, [ack_to(4)]);
     assert_eq!(flagged(&story), numbers(4..14 + 14 + MIN_LOOK_AHEAD));
     story.wait(100).wait(100);
@@ -77,7 +75,7 @@ fn a_failover_flags_the_unacknowledged_and_the_look_ahead() {
 
 #[test]
 fn the_look_ahead_is_bounded() {
-    let mut story = with_backlog(marked_story(), 3 * MAX_LOOK_AHEAD);
+    let mut story = with_backlog(story(), 3 * MAX_LOOK_AHEAD);
     story.auto_commit(false).say(2, 1, [consume("a", "c", "")]);
     assert_eq!(deliveries(&mut story), []);
     assert_eq!(flagged(&story), numbers(0..MAX_LOOK_AHEAD));
@@ -87,7 +85,7 @@ fn the_look_ahead_is_bounded() {
 
 #[test]
 fn a_switchover_flags_only_the_unacknowledged_and_the_returned() {
-    let mut story = with_backlog(marked_story(), 300);
+    let mut story = with_backlog(story(), 300);
     story.say(2, 1, [qos(10, false), consume("a", "c", "")]).say(2, 1, [ack_to(4)]).switchover(true).skip();
     story.say(2, 1, [ack(5), ack(7), nack(6, false, true)]);
     assert_eq!(deliveries(&mut story), [(5, true)], "first deliveries pause");
@@ -97,7 +95,7 @@ fn a_switchover_flags_only_the_unacknowledged_and_the_returned() {
 
 #[test]
 fn a_get_waits_for_the_outcome_of_a_switchover() {
-    let mut story = with_backlog(marked_story(), 5);
+    let mut story = with_backlog(story(), 5);
     story.switchover(true).say(2, 1, [get("a", "no-ack"), get("a", "")]);
     assert_eq!(deliveries(&mut story), []);
     assert_eq!((flagged(&story), story.replica().stats().messages_ready), (vec![], 5));
@@ -108,7 +106,7 @@ fn a_get_waits_for_the_outcome_of_a_switchover() {
 
 #[test]
 fn a_mark_is_committed_together_with_the_publishes_that_it_covers() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [declare("a", ""), consume("a", "c", "")]).auto_commit(false).skip();
     story.say(1, 1, publishes(0..2)).commit().expect(expect![[r#"
         log 3 publish '0' to #2
@@ -122,7 +120,7 @@ fn a_mark_is_committed_together_with_the_publishes_that_it_covers() {
 
 #[test]
 fn a_consumer_of_a_backlog_does_not_wait_for_commits_and_needs_few_marks() {
-    let mut story = with_backlog(marked_story(), 600);
+    let mut story = with_backlog(story(), 600);
     story.say(2, 1, [qos(1, false), consume("a", "c", "")]).auto_commit(false).skip();
     for tag in 1..500 {
         assert_eq!(deliveries(story.say(2, 1, [ack(tag)])), [(tag as usize, false)]);
@@ -136,7 +134,7 @@ fn a_consumer_of_a_backlog_does_not_wait_for_commits_and_needs_few_marks() {
 
 #[test]
 fn occasional_gets_mark_one_message_each_and_a_loop_of_gets_has_a_look_ahead() {
-    let mut story = with_backlog(marked_story(), 300);
+    let mut story = with_backlog(story(), 300);
     assert_eq!(deliveries(story.auto_commit(false).say(2, 1, [get("a", "")])), []);
     assert_eq!(deliveries(story.commit()), [(0, false)]);
     assert_eq!(flagged(&story), [0]);
@@ -148,7 +146,7 @@ fn occasional_gets_mark_one_message_each_and_a_loop_of_gets_has_a_look_ahead() {
 
 #[test]
 fn older_messages_of_a_lower_priority_are_not_flagged() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [with_priorities()]).say(
         1,
         1,
@@ -160,7 +158,7 @@ fn older_messages_of_a_lower_priority_are_not_flagged() {
 
 #[test]
 fn flags_outlast_further_changes_of_primary() {
-    let mut first = with_backlog(marked_story(), 50);
+    let mut first = with_backlog(story(), 50);
     first.say(2, 1, (0..20).map(|_| get("a", "")));
     let mut second = first.taken_over_by(first.replica());
     second.say(2, 1, [qos(1, false), consume("a", "c", "")]).switchover(true);
@@ -168,19 +166,8 @@ fn flags_outlast_further_changes_of_primary() {
 }
 
 #[test]
-fn raising_the_cluster_version_keeps_the_flags_of_earlier_deliveries() {
-    let mut story = with_backlog(story(), 3).restarted();
-    story.say(1, 1, publishes(3..10)).say(2, 1, (0..4).map(|_| get("a", ""))).skip();
-    story.say(understudy_core::ConnectionId::FIRST_LINK.0, 1, [get("a", ""), nack(1, false, true), get("a", "")]);
-    assert_eq!(story.take_text().matches("redelivered").count(), 1, "a requeue that is not logged");
-    assert_eq!(flagged(&story), numbers(0..10), "raised after the failover");
-    story.core.set_cluster_version(DELIVERY_MARKS_SINCE);
-    assert_eq!(flagged(story.wait(0)), numbers(0..5), "raised before it");
-}
-
-#[test]
 fn a_replica_that_may_lack_records_flags_everything_and_so_do_its_successors() {
-    let story = with_backlog(marked_story(), 3);
+    let story = with_backlog(story(), 3);
     let mut forced = story.replica();
     forced.trust_delivery_marks_from(forced.last_index().next());
     assert_eq!(flagged(story.taken_over_by(forced).say(1, 1, publishes(3..5))), [0, 1, 2]);
@@ -188,7 +175,7 @@ fn a_replica_that_may_lack_records_flags_everything_and_so_do_its_successors() {
 
 #[test]
 fn an_unreplicated_queue_has_its_flags_after_a_restart_of_its_primary() {
-    let mut story = marked_story();
+    let mut story = story();
     let mut out = Outputs::default();
     story.core.append(epoch_start(), &mut out);
     story.take_outputs(out);
@@ -200,7 +187,7 @@ fn an_unreplicated_queue_has_its_flags_after_a_restart_of_its_primary() {
 
 #[test]
 fn an_exclusive_queue_waits_for_no_mark() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [declare("a", "exclusive"), publish("a", "0")]).auto_commit(false).skip();
     story.say(1, 1, [get("a", "")]).expect(expect!["1/1 > get-ok 1: '0', 0 left\n"]);
 }
@@ -208,7 +195,7 @@ fn an_exclusive_queue_waits_for_no_mark() {
 #[test]
 fn a_message_that_waits_for_its_mark_neither_expires_nor_is_dropped() {
     for name in ["x-message-ttl", "x-max-length"] {
-        let mut story = marked_story();
+        let mut story = story();
         story.say(1, 1, [declare_with("a", "", arguments(&[(name, FieldValue::I32(0))])), consume("a", "c", "")]);
         story.auto_commit(false).say(1, 1, publishes(0..1));
         let before_mark = story.core.last_index().0 - 1;
@@ -219,7 +206,7 @@ fn a_message_that_waits_for_its_mark_neither_expires_nor_is_dropped() {
 
 #[test]
 fn a_quorum_queue_reports_a_delivery_count_with_the_flag_and_drops_nothing_for_it() {
-    let mut story = marked_story();
+    let mut story = story();
     let quorum = arguments(&[("x-queue-type", text_value("quorum")), ("x-delivery-limit", FieldValue::I32(0))]);
     story.say(1, 1, [declare_with("a", "durable", quorum)]).say(1, 1, publishes(0..2)).say(2, 1, [get("a", "")]);
     let mut next = story.taken_over_by(story.replica());
@@ -242,7 +229,6 @@ enum Step {
     Wait(u64),
     Evict,
     Switchover(bool),
-    Raise,
     /// The successor has the committed records and this many more.
     Failover(u64),
 }
@@ -260,7 +246,6 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (1..150_u64).prop_map(Step::Wait),
         1 => Just(Step::Evict),
         2 => any::<bool>().prop_map(Step::Switchover),
-        1 => Just(Step::Raise),
         1 => (0..4_u64).prop_map(Step::Failover),
     ]
 }
@@ -272,7 +257,7 @@ proptest! {
     fn a_message_without_the_flag_was_never_delivered(steps in proptest::collection::vec(step(), 1..100)) {
         let mut story = story();
         story.say(1, 1, [with_priorities()]).auto_commit(false);
-        let (mut committed, mut published, mut delivered) = (1, 0, BTreeSet::new());
+        let (mut committed, mut published, mut delivered) = (story.core.last_index().0, 0, BTreeSet::new());
         for step in steps {
             let last = story.core.last_index().0;
             match step {
@@ -294,7 +279,6 @@ proptest! {
                 Step::Wait(ms) => _ = story.wait(ms),
                 Step::Evict => _ = story.evict(),
                 Step::Switchover(under_way) => _ = story.switchover(under_way),
-                Step::Raise => story.core.set_cluster_version(DELIVERY_MARKS_SINCE),
                 Step::Failover(more) => {
                     story.log.truncate((committed + more) as usize);
                     story = story.taken_over_by(story.replica());
@@ -315,7 +299,7 @@ proptest! {
 
 #[test]
 fn a_no_ack_get_that_waits_for_its_mark_leaves_the_message_in_the_queue() {
-    let mut story = with_backlog(marked_story(), 1);
+    let mut story = with_backlog(story(), 1);
     assert_eq!(deliveries(story.auto_commit(false).say(1, 1, [get("a", "no-ack")])), []);
     assert_eq!(flagged(&story), [0], "a successor still has it");
     assert_eq!(deliveries(story.commit()), [(0, false)]);

@@ -56,7 +56,7 @@ fn death_reason(story: &Story) -> String {
 #[test]
 fn a_failover_at_any_record_keeps_all_of_the_transaction_or_nothing() {
     for rejected in [large(), small()] {
-        let mut story = prepared(marked_story(), &[], rejected);
+        let mut story = prepared(story(), &[], rejected);
         let before = story.log.len();
         story.say(1, 1, [publish("out", "result"), nack(2, false, false), ack(3), TxCommit]);
         let decided = decided_at(&story, before);
@@ -72,7 +72,7 @@ fn a_failover_at_any_record_keeps_all_of_the_transaction_or_nothing() {
 
 #[test]
 fn a_single_publish_does_not_precede_the_rejection() {
-    let mut story = prepared(marked_story(), &[], large());
+    let mut story = prepared(story(), &[], large());
     let before = story.log.len();
     story.say(1, 1, [publish("out", "result"), nack(2, false, false), TxCommit]);
     for end in before..=story.log.len() {
@@ -83,10 +83,9 @@ fn a_single_publish_does_not_precede_the_rejection() {
 
 #[test]
 fn a_new_primary_delivers_the_other_messages_while_the_dead_letter_is_pending() {
-    let mut story = prepared(marked_story(), &[("x-message-ttl", FieldValue::I64(60_000))], large());
+    let mut story = prepared(story(), &[("x-message-ttl", FieldValue::I64(60_000))], large());
     story.hold_parts().say(1, 1, [nack(2, false, false), TxCommit]);
-    let mut core = story.replica();
-    core.set_cluster_version(4);
+    let core = story.replica();
     let mut next = story.successor(promoted(core));
     next.hold_parts().auto_commit(true).commit().skip().say(1, 1, [consume("q", "c", "")]);
     let text = next.take_text();
@@ -100,7 +99,7 @@ fn a_new_primary_delivers_the_other_messages_while_the_dead_letter_is_pending() 
 fn a_checkpoint_keeps_the_rejection_and_its_reason() {
     let limited = [("x-queue-type", text_value("quorum")), ("x-delivery-limit", FieldValue::I64(0))];
     for (more, requeue, reason) in [(&[][..], false, "rejected"), (&limited[..], true, "delivery_limit")] {
-        let mut story = prepared(marked_story(), more, large());
+        let mut story = prepared(story(), more, large());
         story.hold_parts().say(1, 1, [nack(2, false, requeue), TxCommit]);
         let next = story.taken_over_by(restored_from_checkpoint(&story.replica()));
         assert_eq!(lengths(&next.core), [3, 1, 0]);
@@ -110,7 +109,7 @@ fn a_checkpoint_keeps_the_rejection_and_its_reason() {
 
 #[test]
 fn only_the_primary_keeps_the_rejection_of_an_unreplicated_message() {
-    let mut story = marked_story();
+    let mut story = story();
     let mut out = understudy_core::Outputs::default();
     story.core.append(epoch_start(), &mut out);
     story.take_outputs(out);
@@ -123,18 +122,10 @@ fn only_the_primary_keeps_the_rejection_of_an_unreplicated_message() {
     }
 }
 
-#[test]
-fn a_cluster_of_version_3_logs_no_rejection() {
-    let mut story = prepared(story(), &[], large());
-    story.say(1, 1, [publish("out", "result"), nack(2, false, false), TxCommit]);
-    assert!(!story.log.iter().any(|(_, record)| matches!(record, Record::TransactionWithRejections { .. })));
-    assert_eq!(lengths(&story.core), [3, 1, 1]);
-}
-
 /// A client can guess the tag of a `get-ok` that waits for a switchover, so no delivery mark covers the rejected message.
 #[test]
 fn a_new_primary_delivers_the_messages_before_an_unmarked_rejection() {
-    let mut story = marked_story();
+    let mut story = story();
     let source = declare_with("q", "", arguments(&[("x-dead-letter-exchange", text_value("amq.fanout"))]));
     story.say(1, 1, [source, publish("q", "first"), publish("q", "rejected")]).evict().hold_loads().switchover(true);
     story.say(1, 1, [get("q", ""), get("q", ""), TxSelect, nack(2, false, false), TxCommit]);

@@ -45,7 +45,7 @@ fn publish_record(targets: &[u64]) -> Record {
 }
 
 #[test]
-fn without_delivery_marks_a_new_primary_flags_all_it_has_and_clears_exclusive_queues() {
+fn a_new_primary_flags_what_may_have_been_delivered_and_clears_exclusive_queues() {
     let mut old = story();
     old.say(1, 1, [declare("a", "durable"), declare("mine", "exclusive"), declare("auto", "auto-delete")]);
     old.say(1, 1, [publish("a", "1"), publish("a", "2"), publish("mine", "m"), publish("auto", "kept")]);
@@ -62,17 +62,19 @@ fn without_delivery_marks_a_new_primary_flags_all_it_has_and_clears_exclusive_qu
     let records: Vec<_> =
         out.records.iter().map(|(index, record)| format!("{index} {}", describe_record(record))).collect();
     expect![[r#"
-        11 delete queue #2
-        12 delete exchange x"#]]
+        15 delete queue #3
+        16 delete exchange x"#]]
     .assert_eq(&records.join("\n"));
     assert_eq!(core.replicated_text().matches("exclusive: true").count(), 0);
 
     let mut new = old.successor(core);
     new.commit().say(1, 1, [publish("a", "3"), declare("auto", "auto-delete"), declare("mine", "exclusive")]);
-    new.commit().skip().say(1, 1, [consume("a", "c", "")]).expect(expect![[r#"
+    new.commit().skip().say(1, 1, [consume("a", "c", "")]).commit().expect(expect![[r#"
+        log 19 mark #2 up to 17
         1/1 > consume-ok c
         1/1 > deliver 1 to c: '1' redelivered
         1/1 > deliver 2 to c: '2' redelivered
+        committed 19, confirmable 19
         1/1 > deliver 3 to c: '3'
     "#]]);
 }
@@ -83,10 +85,12 @@ fn a_promoted_replica_waits_for_the_commit_of_inherited_records() {
     old.say(1, 1, [declare("a", ""), publish("a", "1")]);
     let mut new = old.successor(promoted(old.replica()));
     new.say(1, 1, [consume("a", "c", "")]).expect(expect![[""]]);
-    new.commit().expect(expect![[r#"
-        committed 2, confirmable 2
+    new.commit().commit().expect(expect![[r#"
+        committed 3, confirmable 3
+        log 4 mark #2 up to 3
         1/1 > consume-ok c
-        1/1 > deliver 1 to c: '1' redelivered
+        committed 4, confirmable 4
+        1/1 > deliver 1 to c: '1'
     "#]]);
 }
 
@@ -98,15 +102,15 @@ fn inconsistent_records_are_refused_and_change_nothing() {
     let before = core.replicated_text();
     let (next, queue) = (core.last_index().next(), QueueId(Index(99)));
     let refused = [
-        (next.next(), publish_record(&[1]), ApplyError::OutOfOrder { expected: next, found: next.next() }),
-        (next, publish_record(&[1, 99]), ApplyError::UnknownQueue { index: next, queue }),
-        (next, publish_record(&[1, 1]), ApplyError::Targets { index: next }),
+        (next.next(), publish_record(&[2]), ApplyError::OutOfOrder { expected: next, found: next.next() }),
+        (next, publish_record(&[2, 99]), ApplyError::UnknownQueue { index: next, queue }),
+        (next, publish_record(&[2, 2]), ApplyError::Targets { index: next }),
         (next, Record::Dequeue { queue, messages: vec![] }, ApplyError::UnknownQueue { index: next, queue }),
         (next, Record::Requeue { queue, messages: vec![] }, ApplyError::UnknownQueue { index: next, queue }),
         (next, Record::QueueDelete { queue }, ApplyError::UnknownQueue { index: next, queue }),
-        (next, story.log[0].1.clone(), ApplyError::Exists { index: next, name: short("a") }),
-        (next, story.log[1].1.clone(), ApplyError::Exists { index: next, name: short("x") }),
-        (next, story.log[2].1.clone(), ApplyError::Binding { index: next, source_exchange: short("x") }),
+        (next, story.log[1].1.clone(), ApplyError::Exists { index: next, name: short("a") }),
+        (next, story.log[2].1.clone(), ApplyError::Exists { index: next, name: short("x") }),
+        (next, story.log[3].1.clone(), ApplyError::Binding { index: next, source_exchange: short("x") }),
         (
             next,
             Record::ExchangeDelete { name: short("amq.topic") },
@@ -117,14 +121,14 @@ fn inconsistent_records_are_refused_and_change_nothing() {
         assert_eq!(core.apply(index, &record), Err(error), "{record:?}");
         assert_eq!(core.replicated_text(), before);
     }
-    let unknown = Record::Dequeue { queue: QueueId(Index(1)), messages: vec![Index(77)] };
+    let unknown = Record::Dequeue { queue: QueueId(Index(2)), messages: vec![Index(77)] };
     assert_eq!(core.apply(next, &unknown), Ok(()), "a message that is not there left before");
 }
 
 #[test]
 fn snapshot_pieces_out_of_order_are_refused() {
     let message = |index| BasePiece::Message {
-        queue: QueueId(Index(1)),
+        queue: QueueId(Index(2)),
         index: Index(index),
         delivery_count: 0,
         expires_ms: 0,
@@ -139,7 +143,7 @@ fn snapshot_pieces_out_of_order_are_refused() {
     };
     let mut story = story();
     story.say(1, 1, [declare("a", "")]);
-    let queue = story.core.snapshot_topology().remove(0);
+    let queue = story.core.snapshot_topology().into_iter().find(|it| matches!(it, BasePiece::Queue { .. })).unwrap();
     let mut core = Core::new(1);
     let base = |what| Err(ApplyError::Base { what });
     assert_eq!(core.apply_base(BasePiece::TopologyEnd), base("a piece without a start"));
@@ -158,7 +162,7 @@ fn snapshot_pieces_out_of_order_are_refused() {
     core.apply_base(message(5)).unwrap();
     assert_eq!(core.apply_base(message(5)), base("a message that is not older than those already received"));
     assert_eq!(core.apply_base(BasePiece::End { floor: Index(10) }), base("the end before every queue was done"));
-    core.apply_base(BasePiece::QueueDone { queue: QueueId(Index(1)) }).unwrap();
+    core.apply_base(BasePiece::QueueDone { queue: QueueId(Index(2)) }).unwrap();
     core.apply_base(BasePiece::End { floor: Index(10) }).unwrap();
     assert!(core.base_complete());
     assert_eq!(core.last_index(), Index(10));
@@ -177,7 +181,7 @@ fn catch_up_mixes_the_backlog_with_live_records() {
     story.say(1, 1, (1..=6).map(|n| publish_to("x", "", &n.to_string())));
     story.say(1, 1, [consume("a", "c", "")]);
     let sync_point = story.core.begin_sync();
-    let (a, b) = (QueueId(Index(1)), QueueId(Index(2)));
+    let (a, b) = (QueueId(Index(2)), QueueId(Index(3)));
     assert_eq!(story.core.queues(), [(a, 6, 18), (b, 6, 18)], "a byte of body and two of property flags each");
 
     let mut replica = Core::new(2);
@@ -220,10 +224,10 @@ fn snapshot_pieces_for_a_queue_deleted_during_catch_up_are_ignored() {
     replica.apply_base(start(sync_point)).unwrap();
     story.core.snapshot_topology().into_iter().for_each(|piece| replica.apply_base(piece).unwrap());
     replica.apply_base(BasePiece::TopologyEnd).unwrap();
-    let queue = QueueId(Index(1));
+    let queue = QueueId(Index(2));
     let chunk = story.core.backlog_chunk(queue, sync_point.next(), sync_point, 1000, 100);
     story.say(1, 1, [delete("a", ""), declare("a", "")]);
-    story.log[2..].iter().for_each(|(index, record)| replica.apply(*index, record).unwrap());
+    story.log[3..].iter().for_each(|(index, record)| replica.apply(*index, record).unwrap());
     messages(chunk).0.into_iter().for_each(|message| replica.apply_base(piece(queue, message)).unwrap());
     replica.apply_base(BasePiece::QueueDone { queue }).unwrap();
     replica.apply_base(BasePiece::End { floor: story.core.last_index() }).unwrap();
@@ -237,7 +241,7 @@ fn snapshot_pieces_for_a_queue_deleted_during_catch_up_are_ignored() {
 fn delivery_counts_survive_failover_restart_checkpoint_and_catch_up() {
     let mut story = story();
     story.say(1, 1, [declare("a", ""), publish("a", "1"), publish("a", "2")]);
-    let queue = QueueId(Index(1));
+    let queue = QueueId(Index(2));
     story.say(1, 1, [get("a", "")]).say(1, 1, [nack(1, false, true), get("a", "")]);
     story.say(1, 1, [Command::BasicRecover { requeue: true }, get("a", "")]);
     let sync_point = story.core.begin_sync();
@@ -266,9 +270,11 @@ fn delivery_counts_survive_failover_restart_checkpoint_and_catch_up() {
     for replica in replicas {
         assert_eq!(replica.replicated_text(), story.core.replicated_text());
         let mut next = story.successor(promoted(replica));
-        next.commit().skip().say(1, 1, [get("a", ""), get("a", "")]).expect(expect![[r#"
+        next.commit().skip().say(1, 1, [get("a", ""), get("a", "")]).commit().expect(expect![[r#"
+            log 11 mark #2 up to 4
             1/1 > get-ok 1: '1' redelivered x5, 1 left
-            1/1 > get-ok 2: '2' redelivered, 0 left
+            committed 11, confirmable 11
+            1/1 > get-ok 2: '2', 0 left
         "#]]);
     }
 }
@@ -292,7 +298,7 @@ fn two_readers_of_one_snapshot_position_see_the_same_delivery_counts() {
     assert_eq!(story.core.begin_sync(), sync_point);
     story.say(1, 1, [nack(0, true, true)]);
     let count =
-        |core: &Core| core.held_chunk(QueueId(Index(1)), sync_point.next(), sync_point, 10).messages[0].delivery_count;
+        |core: &Core| core.held_chunk(QueueId(Index(2)), sync_point.next(), sync_point, 10).messages[0].delivery_count;
     assert_eq!(count(&story.core), 0);
     story.core.end_sync(sync_point);
     assert_eq!(count(&story.core), 0, "one still reads");

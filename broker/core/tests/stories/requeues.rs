@@ -34,7 +34,7 @@ const INTERRUPTIONS: [(&str, Release); 2] = [
 
 /// `holder` has the only message of the queue `q`.
 fn held(holder: u64, rules: &[(&str, FieldValue)]) -> Story {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [declare_with("q", "durable", arguments(rules)), persistent("q", "one")]);
     story.say(holder, 1, [get("q", "")]);
     assert_eq!(depth(&story), (0, 1));

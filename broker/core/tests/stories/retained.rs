@@ -41,7 +41,7 @@ fn bounded(name: &str, length: i32) -> Command {
 
 /// Queue `a` sends its dead letters to `dead`, and its messages expire after 5 ms.
 fn expiring(more: &[Field]) -> Story {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [source("a", "dead", &[&[number("x-message-ttl", 5)], more].concat())]).skip();
     story
 }
@@ -85,7 +85,7 @@ fn a_blocked_queue_reads_its_letters_once_a_second() {
 
 #[test]
 fn a_rejected_message_is_not_delivered_again_by_a_new_primary_and_keeps_its_reason() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [source("a", "dead", &at_least_once())]).say(1, 1, publishes(3));
     story.say(1, 1, [get("a", ""), get("a", ""), nack(2, false, false)]);
     for successor in [story.replica(), from_checkpoint(&story.core)] {
@@ -101,7 +101,7 @@ fn a_rejected_message_is_not_delivered_again_by_a_new_primary_and_keeps_its_reas
 #[test]
 fn a_resync_agrees_whenever_its_backlog_is_read_and_applied() {
     for read_late in [false, true] {
-        let mut story = marked_story();
+        let mut story = story();
         story.say(1, 1, [source("a", "dead", &at_least_once())]).say(1, 1, publishes(3));
         story.say(1, 1, [get("a", ""), get("a", ""), nack(2, false, false)]);
         let (sync_point, topology) = (story.core.begin_sync(), story.core.snapshot_topology());
@@ -163,8 +163,7 @@ fn at_least_once_retains_with_drop_head_even_what_the_limit_drops() {
 
 /// Lets a message die in a queue whose dead-letter exchange is missing or leads to a full queue. Returns whether it arrives later.
 fn arrives_later(flags: &str, more: &[Field], is_missing: bool, death: &[Command]) -> bool {
-    let mut story = marked_story();
-    story.core.set_cluster_version(6);
+    let mut story = story();
     let rules = [&[("x-dead-letter-exchange", text_value("dlx"))], more].concat();
     story.say(1, 1, [declare_with("a", flags, arguments(&rules)), bounded("dead", 1), publish("dead", "filler")]);
     let route = [exchange("dlx", "fanout", ""), bind("dead", "dlx", "")];
@@ -194,7 +193,7 @@ fn by_default_a_durable_queue_retains_letters_for_a_missing_exchange_or_a_full_t
 
 #[test]
 fn a_delayed_message_that_exhausts_the_selectors_is_retained() {
-    let mut story = marked_story();
+    let mut story = story();
     let delaying = arguments(&[("x-delayed-type", text_value("fanout"))]);
     story.say(1, 1, [exchange_with("x", "x-delayed-message", "durable", delaying), declare("q", "")]);
     let selector = |number| arguments(&[("x-understudy-selector", text_value(&format!("text LIKE '%a_b{number}%'")))]);
@@ -206,15 +205,8 @@ fn a_delayed_message_that_exhausts_the_selectors_is_retained() {
 }
 
 #[test]
-fn the_strategy_needs_cluster_version_4() {
-    let mut old = story();
-    old.say(1, 1, [source("a", "dead", &at_least_once()), publish("a", "x"), get("a", "")]).skip();
-    old.say(1, 1, [nack(1, false, false)]).expect(expect!["log 3 dequeue 2 from #1\n"]);
-}
-
-#[test]
 fn large_messages_and_transactions_are_retained_too() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [source("a", "dead", &at_least_once()), part("lar"), publish("a", "ge"), publish("a", "small")]);
     story.say(1, 1, [get("a", ""), get("a", ""), Command::TxSelect, nack(2, true, false), Command::TxCommit]);
     assert!(story.take_text().contains("tx.commit-ok"));
@@ -225,7 +217,7 @@ fn large_messages_and_transactions_are_retained_too() {
 
 #[test]
 fn a_letter_too_large_for_its_target_is_not_copied_and_does_not_block_smaller_ones() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [source("a", "dead", &at_least_once()), part("one"), part("two"), publish("a", "!")]);
     story.say(1, 1, [publish("a", "small"), get("a", ""), get("a", ""), nack(2, true, false)]);
     let limit = arguments(&[number("x-max-length-bytes", 5), ("x-overflow", text_value("reject-publish"))]);
@@ -237,7 +229,7 @@ fn a_letter_too_large_for_its_target_is_not_copied_and_does_not_block_smaller_on
 
 #[test]
 fn a_letter_without_a_route_does_not_block_those_with_other_keys() {
-    let mut story = marked_story();
+    let mut story = story();
     let rules = [vec![("x-dead-letter-exchange", text_value("dlx"))], at_least_once()].concat();
     story.say(1, 1, [declare_with("a", "", arguments(&rules)), bind("a", "amq.fanout", "")]);
     let expiring = BasicProperties { expiration: Some(short("1")), ..BasicProperties::default() };
@@ -284,7 +276,7 @@ fn a_full_target_with_reject_publish_dlx_passes_letters_on() {
 
 #[test]
 fn a_transaction_and_its_dead_letters_share_the_room_in_a_queue() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [source("a", "dead", &[]), bounded("dead", 1), publish("a", "letter"), get("a", "")]);
     story.say(1, 1, [Command::TxSelect, publish("dead", "published"), nack(1, false, false), Command::TxCommit]);
     assert_eq!(drain(&mut story, "dead"), ["published"]);

@@ -10,7 +10,7 @@ const DELAYS: &str = "understudy.delayed.amq.default";
 
 /// The last of many scheduled messages is the only one for `q`.
 fn scheduled() -> Story {
-    let mut story = marked_story();
+    let mut story = story();
     let to_queues = arguments(&[("x-delayed-type", text_value("direct")), ("alternate-exchange", text_value(""))]);
     story.say(1, 1, [exchange_with(DELAYS, "x-delayed-message", "durable", to_queues)]);
     story.say(1, 1, ["q", "busy", "idle"].map(|name| queue(name, &[])));

@@ -37,7 +37,6 @@ fn epoch_of(store: u128) -> Record {
 /// Starts an epoch and promotes `core`, as the node does.
 fn elected(mut core: Core, store: u128, log: &[(Index, Record)]) -> Story {
     let mut out = Outputs::default();
-    core.set_cluster_version(2);
     core.append(epoch_of(store), &mut out);
     core.promote(&mut out);
     core.assert_consistent();
@@ -50,7 +49,11 @@ fn elected(mut core: Core, store: u128, log: &[(Index, Record)]) -> Story {
 /// Store 1 is the primary's. Queues #2 `all`, #3 `configuration`, #4 `none`, all bound to the exchange `x`.
 fn three_queues() -> Story {
     let mut story = elected(Core::new(1), 1, &[]);
-    story.say(1, 1, [declare_as("all", "all"), declare_as("conf", "configuration"), declare_as("none", "none")]);
+    story.wait(0).say(
+        1,
+        1,
+        [declare_as("all", "all"), declare_as("conf", "configuration"), declare_as("none", "none")],
+    );
     story.say(1, 1, [exchange_as("x", "durable", "all")]);
     story.say(1, 1, ["all", "conf", "none"].map(|queue| bind(queue, "x", ""))).commit().skip();
     story
@@ -74,29 +77,39 @@ fn messages_for_unreplicated_queues_stay_in_the_primary_s_log() {
     );
     story.say(1, 1, [ack(1), nack(2, false, true), ack(5)]).commit().say(1, 1, [purge("conf"), purge("all")]).commit();
     expect![[r#"
-        9 publish '1' to #2 here #3 #4
-        10 publish '2' to here #3 persistent
-        11 publish '3' to here #4
-        12 publish '4' to #2
-        13 dequeue 9 from #4 here
-        14 dequeue 9 from #2
-        15 dequeue 9 from #3 here
-        16 requeue 10 in #3 here
-        17 purge #3 here up to 16 except []
-        18 purge #2 up to 17 except []
+        10 publish '1' to #3 here #4 #5
+        11 publish '2' to here #4 persistent
+        12 publish '3' to here #5
+        13 publish '4' to #3
+        14 mark #4 up to 10
+        15 mark #4 up to 11
+        16 mark #5 up to 10
+        17 mark #5 up to 12
+        18 mark #3 up to 10
+        19 dequeue 10 from #3
+        20 dequeue 10 from #4 here
+        21 requeue 11 in #4 here
+        22 dequeue 10 from #5 here
+        23 purge #4 here up to 22 except []
+        24 purge #3 up to 23 except []
     "#]]
-    .assert_eq(&records_text(&story.log[8..]));
+    .assert_eq(&records_text(&story.log[9..]));
     expect![[r#"
-        9 publish '1' to #2
-        10 withheld
+        10 publish '1' to #3
         11 withheld
-        12 publish '4' to #2
-        13 withheld
-        14 dequeue 9 from #2
-        15 withheld
-        16 withheld
-        17 withheld
-        18 purge #2 up to 17 except []
+        12 withheld
+        13 publish '4' to #3
+        14 mark #4 up to 10
+        15 mark #4 up to 11
+        16 mark #5 up to 10
+        17 mark #5 up to 12
+        18 mark #3 up to 10
+        19 dequeue 10 from #3
+        20 withheld
+        21 withheld
+        22 withheld
+        23 withheld
+        24 purge #3 up to 23 except []
     "#]]
     .assert_eq(&followed(&mut story));
     let follower = story.replica();
@@ -118,10 +131,10 @@ fn a_failover_empties_or_deletes_unreplicated_queues_on_every_replica() {
     let mut next = elected(story.replica(), 2, &[]);
     next.read_from(&story);
     next.expect(expect![[r#"
-        log 16 epoch start
-        log 17 purge #3 up to 16 except []
-        log 18 delete queue #4
-        log 19 delete exchange y
+        log 17 epoch start
+        log 18 purge #4 up to 17 except []
+        log 19 delete queue #5
+        log 20 delete exchange y
     "#]]);
     next.commit().skip();
     next.say(1, 1, ["all", "conf", "none"].map(|queue| declare_with(queue, "passive", Bytes::new())));
@@ -132,10 +145,13 @@ fn a_failover_empties_or_deletes_unreplicated_queues_on_every_replica() {
     "#]]);
     next.say(1, 2, [publish_to("x", "", "still bound"), get("conf", ""), get("all", ""), get("all", "")]).commit();
     next.expect(expect![[r#"
-        log 20 publish 'still bound' to #2 here #3
-        committed 20, confirmable 20
+        log 21 publish 'still bound' to #3 here #4
+        log 22 mark #4 up to 21
+        log 23 mark #3 up to 15
+        log 24 mark #3 up to 21
+        committed 24, confirmable 24
         1/2 > get-ok 1: 'still bound', 0 left
-        1/2 > get-ok 2: '1' redelivered, 1 left
+        1/2 > get-ok 2: '1', 1 left
         1/2 > get-ok 3: 'still bound', 0 left
     "#]]);
     // The old primary becomes a backup, and loses its unreplicated messages too.
@@ -166,7 +182,7 @@ fn unreplicated_messages_survive_a_restart_unless_another_store_was_primary() {
         other.commit();
         other.log.iter().for_each(|(index, record)| core.apply(*index, &as_followed(record)).unwrap());
         let mut last = elected(core, 1, &[]);
-        assert_eq!(last.take_text(), "log 15 epoch start\nlog 16 purge #3 up to 15 except []\n");
+        assert_eq!(last.take_text(), "log 16 epoch start\nlog 17 purge #4 up to 16 except []\n");
     }
 }
 
@@ -179,32 +195,33 @@ fn a_transaction_is_atomic_across_replicated_and_unreplicated_queues() {
     story.say(1, 1, [part("part"), publish("none", "rest"), part("part"), publish("all", "rest"), TxCommit]);
     story.say(1, 1, [part("part"), publish("conf", "alone"), TxCommit]);
     let written = story.take_text();
+    let first = story.log.len() - written.lines().count();
     expect![[r#"
-        log 11 staged '1' for #2 here #3 #4
-        log 12 staged '2' for here #4
-        log 13 transaction of 2 staged, requeue 10 in #2, dequeue 9 from #4
-        log 14 part 'part'
-        log 15 part 'part'
-        log 16 staged [14] 'rest' for here #4
-        log 17 staged [15] 'rest' for #2
-        log 18 transaction of 2 staged
-        log 19 part 'part'
-        log 20 publish [19] 'alone' to here #3
+        log 14 staged '1' for #3 here #4 #5
+        log 15 staged '2' for here #5
+        log 16 transaction of 2 staged, requeue 11 in #3, dequeue 10 from #5
+        log 17 part 'part'
+        log 18 part 'part'
+        log 19 staged [17] 'rest' for here #5
+        log 20 staged [18] 'rest' for #3
+        log 21 transaction of 2 staged
+        log 22 part 'part'
+        log 23 publish [22] 'alone' to here #4
     "#]]
     .assert_eq(&written);
     expect![[r#"
-        11 staged '1' for #2
-        12 staged '' for 
-        13 transaction of 2 staged, requeue 10 in #2, dequeue 9 from #4
-        14 part 'part'
-        15 part 'part'
-        16 staged [14] '' for 
-        17 staged [15] 'rest' for #2
-        18 transaction of 2 staged
-        19 part 'part'
-        20 discard 19
+        14 staged '1' for #3
+        15 staged '' for 
+        16 transaction of 2 staged, requeue 11 in #3, dequeue 10 from #5
+        17 part 'part'
+        18 part 'part'
+        19 staged [17] '' for 
+        20 staged [18] 'rest' for #3
+        21 transaction of 2 staged
+        22 part 'part'
+        23 discard 22
     "#]]
-    .assert_eq(&records_text(&story.log[10..].iter().map(|(i, r)| (*i, as_followed(r))).collect::<Vec<_>>()));
+    .assert_eq(&records_text(&story.log[first..].iter().map(|(i, r)| (*i, as_followed(r))).collect::<Vec<_>>()));
     let mut follower = story.replica();
     assert_eq!(follower.replicated_text(), story.core.replicated_text());
     assert_eq!(story.own().own_text(), story.core.own_text());
@@ -266,7 +283,7 @@ fn exclusive_queues_are_never_replicated_and_others_use_the_cluster_default() {
         Record::ExchangeDeclare(spec) => spec.replicate,
         other => panic!("{other:?}"),
     };
-    story.say(1, 1, [declare("mine", "exclusive")]);
+    story.wait(0).say(1, 1, [declare("mine", "exclusive")]);
     assert_eq!(spec(&story), Replicate::Nothing);
     story.say(1, 1, [declare_with("mine too", "exclusive", replicate("all"))]);
     assert_eq!(spec(&story), Replicate::Nothing);
@@ -302,29 +319,6 @@ fn the_argument_is_checked_and_compared() {
         1/5 > channel.close 406 PRECONDITION_FAILED - inequivalent arg 'x-understudy-replicate' for queue 'conf' in vhost '/': received none but current is the value 'configuration' of type 'longstr' (50,10)
         1/6 > queue.declare-ok conf, 0 messages, 0 consumers
         1/7 > channel.close 406 PRECONDITION_FAILED - inequivalent arg 'x-understudy-replicate' for exchange 'x' in vhost '/': received 'none' but current is 'all' (40,10)
-        committed 8, confirmable 8
+        committed 9, confirmable 9
     "#]]);
-}
-
-#[test]
-fn selective_replication_needs_cluster_version_2() {
-    let mut core = Core::new(1);
-    core.promote(&mut Outputs::default());
-    core.set_default_replication(Replicate::Nothing);
-    let mut story = Story::with(core);
-    story.say(1, 1, [declare("mine", "exclusive"), declare_as("a", "all"), declare("b", "")]);
-    story.say(1, 1, [publish("mine", "1"), declare_as("c", "none")]).say(1, 2, [exchange_as("x", "", "configuration")]);
-    story.commit().expect(expect![[r#"
-        log 1 declare queue mine exclusive
-        log 2 declare queue a durable
-        log 3 declare queue b
-        log 4 publish '1' to #1
-        committed 4, confirmable 4
-        1/1 > queue.declare-ok mine, 0 messages, 0 consumers
-        1/1 > queue.declare-ok a, 0 messages, 0 consumers
-        1/1 > queue.declare-ok b, 0 messages, 0 consumers
-        1/1 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-understudy-replicate' for queue 'c' in vhost '/': selective replication needs cluster version 2; upgrade all replicas first (50,10)
-        1/2 > channel.close 406 PRECONDITION_FAILED - invalid arg 'x-understudy-replicate' for exchange 'x' in vhost '/': selective replication needs cluster version 2; upgrade all replicas first (40,10)
-    "#]]);
-    assert_eq!(story.core.writer(), None);
 }

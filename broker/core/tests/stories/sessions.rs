@@ -65,7 +65,7 @@ fn restore(tag: &str, fields: &[(&str, FieldValue)]) -> Command {
 
 /// Anna's session has the first of two messages of queue `a`. She may not read `secret`.
 fn of_anna() -> Story {
-    let mut story = marked_story();
+    let mut story = story();
     story.administer([
         add_user("anna"),
         permit("anna", "/", ["", "", "^a"]),
@@ -243,7 +243,7 @@ fn disconnecting_a_user_revokes_its_absent_sessions_and_no_others() {
     let mut story = of_anna();
     attach_with(&mut story, 5, "ben", 7, 1);
     let mut next = story.taken_over_by(story.replica());
-    next.administer([AdminCommand::disconnect_user(short("anna"), "leaked".into())]);
+    next.administer([AdminCommand::DisconnectUser { user: short("anna"), reason: "leaked".into() }]);
     assert!(has_session(&next, "ben", 7));
     assert_is_revoked(next);
 }
@@ -254,7 +254,8 @@ fn disconnecting_a_user_stops_a_resume_between_its_login_and_its_start() {
     let mut next = story.taken_over_by(story.replica());
     attach(&mut next, RESUMING, "anna", 2);
     next.enter(RESUMING + 1, "anna", "/").take_text();
-    let text = next.administer([AdminCommand::disconnect_user(short("anna"), "leaked".into())]).take_text();
+    let text =
+        next.administer([AdminCommand::DisconnectUser { user: short("anna"), reason: "leaked".into() }]).take_text();
     assert_eq!(text.matches("connection.close 320 CONNECTION_FORCED - leaked").count(), 2, "{text}");
     assert_eq!(next.core.sessions(), (0, 0));
 }
@@ -291,7 +292,7 @@ fn a_gateway_that_shuts_down_leaves_the_no_ack_deliveries_that_it_has_not_report
 
 #[test]
 fn a_single_active_consumer_without_a_ticket_precedes_those_that_have_one() {
-    let mut story = marked_story();
+    let mut story = story();
     story.administer(["anna", "ben"].into_iter().flat_map(|user| [add_user(user), permit(user, "/", [".*"; 3])]));
     let single = arguments(&[("x-single-active-consumer", true.into())]);
     story.enter(1, "+root", "/").say(1, 1, [declare_with("q", "durable", single)]);
@@ -311,7 +312,7 @@ fn a_single_active_consumer_without_a_ticket_precedes_those_that_have_one() {
 
 /// Ben has a session on connection 2, which has sent these commands after the administrator's.
 fn of_ben(set_up: impl IntoIterator<Item = Command>, commands: impl IntoIterator<Item = Command>) -> Story {
-    let mut story = marked_story();
+    let mut story = story();
     story.administer([add_user("ben"), permit("ben", "/", [".*"; 3])]).enter(1, "+root", "/").say(1, 1, set_up);
     attach(&mut story, 2, "ben", 1);
     story.say(2, 1, [start(0)]).say(2, 1, commands).skip();

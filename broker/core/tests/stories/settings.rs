@@ -29,7 +29,7 @@ fn limited_queues(story: &mut Story) -> Vec<String> {
 
 #[test]
 fn new_durable_queues_without_a_type_take_the_default_on_every_primary() {
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [declare("older", "durable")]);
     // A policy with a delivery limit applies to quorum queues only.
     story
@@ -51,7 +51,7 @@ fn new_durable_queues_without_a_type_take_the_default_on_every_primary() {
 
 #[test]
 fn global_parameters_are_stored_replaced_and_removed() {
-    let mut story = marked_story();
+    let mut story = story();
     story.administer([parameter("a", "1"), parameter("b", "2"), parameter("a", "[3]"), parameter("b", "")]).skip();
     story.administer([parameter("a", "[3]"), parameter("b", "")]).expect(expect!["as it was\nas it was\n"]);
     for core in [story.replica(), from_checkpoint(&story.core)] {
@@ -67,26 +67,8 @@ fn global_parameters_are_stored_replaced_and_removed() {
 }
 
 #[test]
-fn nothing_that_an_older_replica_would_misread_is_stored_below_version_4() {
-    story()
-        .administer([add_user("anna"), policy("released", r"^(?!amq\.).*", 0, &[one("max-length")])])
-        .skip()
-        .administer([default_type(QueueType::Classic), default_type(QueueType::Quorum), parameter("a", "1")])
-        .administer([permit("anna", "/", ["^(?!a)", "", ""]), permit_topics("anna", "/", "x", ["", "(?<!a)b"])])
-        .administer([policy("p", "(?<!a)$", 0, &[one("max-length")])])
-        .expect(expect![[r#"
-            as it was
-            unsupported: a default queue type needs cluster version 4, and this cluster is at version 3; upgrade all replicas, then set it again
-            unsupported: a global parameter needs cluster version 4, and this cluster is at version 3; upgrade all replicas, then set it again
-            refused: pattern '^(?!a)': look-around and back-references need cluster version 4, and this cluster is at version 3; upgrade all replicas first
-            refused: pattern '(?<!a)b': look-around and back-references need cluster version 4, and this cluster is at version 3; upgrade all replicas first
-            refused: look-around and back-references need cluster version 4, and this cluster is at version 3; upgrade all replicas first
-        "#]]);
-}
-
-#[test]
 fn permissions_and_policies_may_use_look_around() {
-    let mut story = marked_story();
+    let mut story = story();
     story.administer([add_user("anna"), permit("anna", "/", [".*", r"^(?!amq\.).*", ".*"])]);
     story.administer([policy("p", r".*(?<!\.dlq)$", 0, &[one("max-length")])]).enter(2, "anna", "/");
     story.say(2, 1, [declare("a", ""), declare("a.dlq", ""), exchange("x", "direct", ""), publish_to("x", "", "")]);
@@ -95,24 +77,26 @@ fn permissions_and_policies_may_use_look_around() {
     assert_eq!(limited_queues(&mut story), ["a"]);
 }
 
+/// A new primary on the story's log as cluster version 3 would have written it, without the record that begins the marks.
+fn migrated(story: &mut Story) -> Story {
+    story.log[0].1 = understudy_record::Record::Withheld;
+    story.taken_over_by(story.replica())
+}
+
+/// The rules change with the record that begins the delivery marks, which a log from before cluster version 4 lacks.
 #[test]
-fn a_policy_with_a_leader_locator_applies_to_classic_queues_from_version_4() {
+fn a_stored_policy_with_a_leader_locator_comes_to_apply_to_classic_queues() {
     let locator = || policy("p", "", 0, &[("queue-leader-locator", text_value("balanced")), one("max-length")]);
-    let mut story = story();
-    story.administer([locator()]).say(1, 1, [declare("a", "")]);
-    assert_eq!(limited_queues(&mut story), [""; 0]);
-    story.core.set_cluster_version(4);
-    assert_eq!(limited_queues(story.wait(0)), ["a"]);
+    let mut story = migrated(story().administer([locator()]).say(1, 1, [declare("a", "")]));
+    assert_eq!(limited_queues(&mut story), ["a"]);
     assert_eq!(limited_queues(&mut story.taken_over_by(from_checkpoint(&story.core))), ["a"]);
 }
 
 #[test]
-fn a_queue_stops_expiring_when_version_4_gives_it_another_policy() {
+fn a_queue_stops_expiring_when_that_migration_gives_it_another_policy() {
     let expiring = policy("low", "", 0, &[("expires", FieldValue::I32(100))]);
     let locator = policy("high", "", 1, &[("queue-leader-locator", text_value("balanced"))]);
-    let mut story = story();
-    story.administer([expiring, locator]).say(1, 1, [declare("a", "")]);
-    story.core.set_cluster_version(4);
+    let mut story = migrated(story().administer([expiring, locator]).say(1, 1, [declare("a", "")]));
     assert_eq!(story.wait(0).wait(200).core.stats().queues, 1);
 }
 

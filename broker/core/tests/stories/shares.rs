@@ -12,7 +12,7 @@ const ALLOWANCE: u64 = 400_000;
 
 /// Connection 1 is in `/`, where the queues `a` and `b` are bound to `amq.fanout`. Connection 2 is in `other`, with queue `n`.
 pub(crate) fn tenants() -> Story {
-    let mut story = marked_story();
+    let mut story = story();
     story.core.set_memory_allowance(ALLOWANCE, ALLOWANCE);
     story.administer([add_vhost("other")]).enter(2, "+anna", "other").say(2, 1, [declare("n", "durable")]);
     for queue in ["a", "b"] {

@@ -9,7 +9,7 @@ use crate::priorities::with_priority;
 /// Consumer `first` on connection 1 holds messages 0 to 2. Messages 3 to 5 are ready.
 fn holding_three(queue_type: &str) -> Story {
     let rules = [("x-single-active-consumer", FieldValue::Bool(true)), ("x-queue-type", text_value(queue_type))];
-    let mut story = marked_story();
+    let mut story = story();
     story.say(1, 1, [declare_with("a", "durable", arguments(&rules)), qos(3, false), consume("a", "first", "")]);
     story.say(1, 1, (0..6).map(|number| publish("a", &number.to_string()))).skip();
     story

@@ -1,7 +1,7 @@
 //! A topology that is read in slices shows the state as of its first moment.
 
 use understudy_core::{Core, Outputs, SnapshotScope, TopologyReader};
-use understudy_record::{Admin, BasePiece, Epoch, ExtendedRecord, Position, Record, StoreId};
+use understudy_record::{Admin, BasePiece, Epoch, Position, Record, StoreId};
 
 use crate::desk::Desk;
 use crate::harness::*;
@@ -81,15 +81,11 @@ fn changes_between_slices_are_not_shown() {
 
 #[test]
 fn the_claim_on_a_seal_survives_a_snapshot_and_ends_with_the_seal() {
-    let (mut core, standby) = (marked_story().core, Some(StoreId(7)));
-    core.set_cluster_version(6);
+    let (mut core, standby) = (story().core, Some(StoreId(7)));
     let seal = |sealed| Record::Admin(Admin::Seal { sealed });
-    for (record, expected) in [
-        (seal(true), None),
-        (ExtendedRecord::SealClaimant { standby }.into(), standby),
-        (seal(true), standby),
-        (seal(false), None),
-    ] {
+    for (record, expected) in
+        [(seal(true), None), (Record::SealClaimant { standby }, standby), (seal(true), standby), (seal(false), None)]
+    {
         core.append(record, &mut Outputs::default());
         assert_eq!([core.seal_claimant(), from_checkpoint(&core).seal_claimant()], [expected; 2]);
     }

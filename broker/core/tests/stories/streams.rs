@@ -3,8 +3,7 @@
 use std::ops::Range;
 
 use understudy_core::{
-    ChannelId, Command, ConnectionId, Core, EffectKind, MAX_STORED_OFFSETS, Outputs, Restore, STREAMS_SINCE,
-    SessionCommand,
+    ChannelId, Command, ConnectionId, Core, EffectKind, MAX_STORED_OFFSETS, Outputs, Restore, SessionCommand,
 };
 use understudy_protocol::stream::{
     FILTER, FILTER_VALUE, MATCH_UNFILTERED, OFFSET, OFFSET_NAME, OFFSET_TRACKING, ReaderPosition, SINGLE_ACTIVE,
@@ -19,12 +18,11 @@ use crate::sessions::{attach, start};
 /// Ten messages make a chunk.
 pub(crate) fn declare_stream(story: &mut Story, more: &[(&str, FieldValue)]) {
     let fixed = [("x-queue-type", text_value("stream")), ("x-stream-max-segment-size-bytes", FieldValue::I32(60))];
-    story.core.set_cluster_version(STREAMS_SINCE);
     story.say(1, 1, [declare_with("s", "durable", arguments(&[&fixed[..], more].concat()))]).skip();
 }
 
 fn with_stream(more: &[(&str, FieldValue)]) -> Story {
-    let mut story = marked_story();
+    let mut story = story();
     declare_stream(&mut story, more);
     story
 }
@@ -74,7 +72,6 @@ fn stored(core: &Core) -> Vec<u64> {
 pub(crate) fn successor_at(story: &Story, last: Index) -> Story {
     let (mut core, mut out) = (story.replica_at(last), Outputs::default());
     core.apply(last.next(), &epoch_start()).unwrap();
-    core.set_cluster_version(STREAMS_SINCE);
     core.promote(&mut out);
     let mut next = story.successor(core);
     next.auto_commit(true).end_step(out);
@@ -174,8 +171,7 @@ fn a_batch_precedes_other_publishes_commands_and_errors() {
 
 #[test]
 fn small_batches_are_joined_into_one_chunk() {
-    let mut story = marked_story();
-    story.core.set_cluster_version(STREAMS_SINCE);
+    let mut story = story();
     story.say(1, 1, [declare_with("s", "durable", arguments(&[("x-queue-type", text_value("stream"))]))]);
     for first in (0..4200).step_by(100) {
         in_one_turn(&mut story, publishes(1, first..first + 99));

@@ -7,8 +7,7 @@ use crate::harness::*;
 
 /// On one channel, the consumer `slow` has a message of `q`, and `other` consumes from `r`.
 fn holding(connection: u64, kind: &str, limit: i32) -> Story {
-    let mut story = marked_story();
-    story.core.set_cluster_version(6);
+    let mut story = story();
     let rules =
         [("x-queue-type", text_value(kind)), number("x-consumer-timeout", 1000), number("x-delivery-limit", limit)];
     story.say(1, 1, [queue("q", &rules), queue("r", &[]), publish("q", "m")]);

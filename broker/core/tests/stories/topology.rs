@@ -13,19 +13,19 @@ fn a_reply_waits_for_the_commit_of_its_record_and_for_earlier_replies() {
     uncommitted_story()
         .say(1, 1, [declare("a", "durable"), declare("a", "durable passive"), qos(10, false), declare("b", "")])
         .expect(expect![[r#"
-            log 1 declare queue a durable
-            log 2 declare queue b
+            log 2 declare queue a durable
+            log 3 declare queue b
         "#]])
-        .commit_to(1, 0)
+        .commit_to(2, 1)
         .expect(expect![[r#"
-            committed 1, confirmable 0
+            committed 2, confirmable 1
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
             1/1 > qos-ok
         "#]])
-        .commit_to(2, 0)
+        .commit_to(3, 1)
         .expect(expect![[r#"
-            committed 2, confirmable 0
+            committed 3, confirmable 1
             1/1 > queue.declare-ok b, 0 messages, 0 consumers
         "#]])
         // Another channel sees an object only once it is committed. A command that needs no record is answered at once.
@@ -33,13 +33,13 @@ fn a_reply_waits_for_the_commit_of_its_record_and_for_earlier_replies() {
         .say(3, 1, [exchange("x", "fanout", ""), exchange("x", "fanout", "passive")])
         .say(4, 1, [exchange("x", "fanout", "passive")])
         .expect(expect![[r#"
-            log 3 declare queue c
+            log 4 declare queue c
             2/1 > qos-ok
-            log 4 declare fanout exchange x
+            log 5 declare fanout exchange x
         "#]])
         .commit()
         .expect(expect![[r#"
-            committed 4, confirmable 4
+            committed 5, confirmable 5
             2/1 > queue.declare-ok c, 0 messages, 0 consumers
             3/1 > exchange.declare-ok
             3/1 > exchange.declare-ok
@@ -53,8 +53,8 @@ fn no_wait_suppresses_replies_but_not_errors() {
         .say(1, 1, [declare("a", "no-wait"), exchange("x", "topic", "no-wait"), declare("a", "passive no-wait")])
         .say(1, 1, [declare("missing", "passive no-wait")])
         .expect(expect![[r#"
-            log 1 declare queue a
-            log 2 declare topic exchange x
+            log 2 declare queue a
+            log 3 declare topic exchange x
             1/1 > channel.close 404 NOT_FOUND - no queue 'missing' in vhost '/' (50,10)
         "#]]);
 }
@@ -68,9 +68,9 @@ fn server_named_queues_and_the_empty_name() {
         .skip()
         .say(1, 1, [declare("named", ""), bind("", "amq.direct", ""), publish_to("amq.direct", "named", "y")])
         .expect(expect![[r#"
-            log 4 declare queue named
-            log 5 bind #4 to amq.direct by 'named'
-            log 6 publish 'y' to #4
+            log 5 declare queue named
+            log 6 bind #5 to amq.direct by 'named'
+            log 7 publish 'y' to #5
             1/1 > queue.declare-ok named, 0 messages, 0 consumers
             1/1 > queue.bind-ok
         "#]]);
@@ -104,12 +104,12 @@ fn exchanges_route_according_to_their_type() {
         .say(1, 1, [publish_to("t", "a.b.c", "to a and b"), publish_to("t", "x.y", "to b and c, once")])
         .say(1, 1, [publish_to("t", "", "to b"), publish("c", "to c by name")])
         .expect(expect![[r#"
-            log 16 publish 'to all' to #1 #2
-            log 17 publish 'to a and b' to #1 #2
-            log 18 publish 'to a and b' to #1 #2
-            log 19 publish 'to b and c, once' to #2 #3
-            log 20 publish 'to b' to #2
-            log 21 publish 'to c by name' to #3
+            log 17 publish 'to all' to #2 #3
+            log 18 publish 'to a and b' to #2 #3
+            log 19 publish 'to a and b' to #2 #3
+            log 20 publish 'to b and c, once' to #3 #4
+            log 21 publish 'to b' to #3
+            log 22 publish 'to c by name' to #4
         "#]]);
 }
 
@@ -140,8 +140,8 @@ fn the_headers_exchange_matches_all_or_any() {
             ],
         )
         .expect(expect![[r#"
-            log 5 publish 'both' to #1 #2
-            log 6 publish 'one' to #2
+            log 6 publish 'both' to #2 #3
+            log 7 publish 'one' to #3
         "#]]);
 }
 
@@ -155,10 +155,10 @@ fn exchanges_bind_to_exchanges_and_cycles_end() {
         .say(1, 1, [publish_to("x", "k.1", "once each"), publish_to("y", "k.2", "a only")])
         .say(1, 1, [unbind_exchange("y", "x", ""), unbind_exchange("y", "x", ""), publish_to("x", "k.1", "a only")])
         .expect(expect![[r#"
-            log 11 publish 'once each' to #1 #2
-            log 12 publish 'a only' to #1
-            log 13 unbind exchange y to x by ''
-            log 14 publish 'a only' to #1
+            log 12 publish 'once each' to #2 #3
+            log 13 publish 'a only' to #2
+            log 14 unbind exchange y to x by ''
+            log 15 publish 'a only' to #2
             1/1 > exchange.unbind-ok
             1/1 > exchange.unbind-ok
         "#]]);
@@ -171,12 +171,12 @@ fn bind_and_unbind_are_idempotent() {
         .say(1, 1, [unbind("a", "amq.direct", "k"), unbind("a", "amq.direct", "k"), publish_to("amq.direct", "k", "x")])
         .say(1, 1, [unbind("missing", "amq.direct", "k"), unbind("a", "missing", "k")])
         .expect(expect![[r#"
-            log 1 declare queue a
-            log 2 bind #1 to amq.direct by 'k'
+            log 2 declare queue a
+            log 3 bind #2 to amq.direct by 'k'
             1/1 > queue.declare-ok a, 0 messages, 0 consumers
             1/1 > queue.bind-ok
             1/1 > queue.bind-ok
-            log 3 unbind #1 to amq.direct by 'k'
+            log 4 unbind #2 to amq.direct by 'k'
             1/1 > queue.unbind-ok
             1/1 > queue.unbind-ok
             1/1 > queue.unbind-ok
@@ -199,11 +199,11 @@ fn the_order_of_binding_arguments_is_ignored() {
         .say(1, 1, [bind_with("q", "amq.headers", "", arguments(&[b.clone(), all.clone(), a.clone()]))])
         .say(1, 1, [bind_with("q", "amq.headers", "", arguments(&[a, b, all])), unbind])
         .expect(expect![[r#"
-            log 1 declare queue q
+            log 2 declare queue q
             1/1 > queue.declare-ok q, 0 messages, 0 consumers
-            log 2 bind #1 to amq.headers by ''
+            log 3 bind #2 to amq.headers by ''
             1/1 > queue.bind-ok
-            log 3 unbind #1 to amq.headers by ''
+            log 4 unbind #2 to amq.headers by ''
             1/1 > queue.bind-ok
             1/1 > queue.unbind-ok
         "#]]);
@@ -229,11 +229,11 @@ fn removing_the_last_binding_deletes_auto_delete_exchanges_in_a_cascade() {
         .say(1, 1, [unbind("a", "y", "2")])
         .say(1, 1, [delete("a", "")])
         .expect(expect![[r#"
-            log 7 unbind #3 to y by '2'
+            log 8 unbind #4 to y by '2'
             1/1 > queue.unbind-ok
-            log 8 delete queue #3
-            log 9 delete exchange y
-            log 10 delete exchange x
+            log 9 delete queue #4
+            log 10 delete exchange y
+            log 11 delete exchange x
             1/1 > queue.delete-ok, 0 messages
         "#]]);
 }
@@ -249,8 +249,8 @@ fn an_auto_delete_queue_is_deleted_only_when_its_last_consumer_leaves() {
         .say(1, 1, [declare("b", "passive")])
         .expect(expect![[r#"
             1/1 > cancel-ok 1
-            log 3 delete queue #1
-            log 4 delete queue #2
+            log 6 delete queue #2
+            log 7 delete queue #3
             1/1 > channel.close 404 NOT_FOUND - no queue 'b' in vhost '/' (50,10)
         "#]]);
 }
@@ -289,8 +289,8 @@ fn an_exclusive_queue_is_locked_to_others_until_its_connection_ends() {
         1/1 > channel.close 405 RESOURCE_LOCKED - cannot obtain exclusive access to locked queue 'mine' in vhost '/'. It could be originally declared on another connection or the exclusive property value does not match that of the original declaration. (50,10)
     "#]]);
     story.close_connection(1).say(2, 1, [declare("mine", "exclusive")]).expect(expect![[r#"
-        log 3 delete queue #1
-        log 4 declare queue mine exclusive
+        log 4 delete queue #2
+        log 5 declare queue mine exclusive
         2/1 > queue.declare-ok mine, 0 messages, 0 consumers
     "#]]);
 }
@@ -302,12 +302,12 @@ fn an_exclusive_queue_serves_its_connection_and_accepts_publishes_from_others() 
         .say(1, 2, [declare("mine", "exclusive"), consume("mine", "c", "no-ack")])
         .say(2, 1, [publish("mine", "from another")])
         .expect(expect![[r#"
-            log 1 declare queue mine exclusive
+            log 2 declare queue mine exclusive
             1/1 > queue.declare-ok mine, 0 messages, 0 consumers
             1/2 > queue.declare-ok mine, 0 messages, 0 consumers
             1/2 > consume-ok c
-            log 2 publish 'from another' to here #1
-            log 3 dequeue 2 from #1 here
+            log 3 publish 'from another' to here #2
+            log 4 dequeue 3 from #2 here
             1/2 > deliver 1 to c: 'from another'
         "#]]);
 }
@@ -319,9 +319,9 @@ fn persistence_needs_delivery_mode_2_and_a_durable_queue() {
         .skip()
         .say(1, 1, [persistent("durable", "yes"), persistent("transient", "no"), publish("durable", "no")])
         .expect(expect![[r#"
-            log 3 publish 'yes' to #1 persistent
-            log 4 publish 'no' to #2
-            log 5 publish 'no' to #1
+            log 4 publish 'yes' to #2 persistent
+            log 5 publish 'no' to #3
+            log 6 publish 'no' to #2
         "#]]);
 }
 
@@ -343,12 +343,13 @@ fn purge_removes_ready_messages_and_keeps_unacknowledged_ones() {
         .say(2, 1, [purge("a"), purge("a"), declare("a", "passive")])
         .say(1, 1, [ack(1), publish("a", "4")])
         .expect(expect![[r#"
-            log 5 purge #1 up to 4 except [2]
+            log 7 purge #2 up to 6 except [3]
             2/1 > queue.purge-ok, 2 messages
             2/1 > queue.purge-ok, 0 messages
             2/1 > queue.declare-ok a, 0 messages, 1 consumers
-            log 6 publish '4' to #1
-            log 7 dequeue 2 from #1
+            log 8 publish '4' to #2
+            log 9 dequeue 3 from #2
+            log 10 mark #2 up to 8
             1/1 > deliver 2 to c: '4'
         "#]]);
 }
@@ -363,12 +364,13 @@ fn delete_enforces_if_empty_and_if_unused() {
     story.expect(expect![[r#"
         2/1 > channel.close 406 PRECONDITION_FAILED - queue 'a' in vhost '/' not empty (50,40)
         2/1 > channel.close 406 PRECONDITION_FAILED - exchange 'x' in vhost '/' in use (40,20)
-        log 5 dequeue 2 from #1
+        log 6 mark #2 up to 3
         1/1 > consume-ok c
+        log 7 dequeue 3 from #2
         1/1 > deliver 1 to c: '1'
         2/1 > channel.close 406 PRECONDITION_FAILED - queue 'a' in vhost '/' in use (50,40)
-        log 6 delete queue #1
-        log 7 delete exchange x
+        log 8 delete queue #2
+        log 9 delete exchange x
         1/1 > cancel-ok c
         1/1 > queue.delete-ok, 0 messages
         1/1 > exchange.delete-ok
@@ -426,13 +428,13 @@ fn unroutable_messages_go_to_the_alternate_exchange() {
         .say(1, 1, [select(), publish_with("x", "c", "4", "mandatory", &BasicProperties::default())])
         .say(1, 1, [publish_with("z", "a", "5", "mandatory", &BasicProperties::default()), publish_to("d", "a", "6")])
         .expect(expect![[r#"
-            log 11 publish '1' to #3
-            log 12 publish '2' to #5
-            log 13 publish '3' to #5
+            log 12 publish '1' to #4
+            log 13 publish '2' to #6
+            log 14 publish '3' to #6
             1/1 > confirm.select-ok
             1/1 > return 312 NO_ROUTE: '4'
             1/1 > confirm 1
-            log 14 discard
+            log 15 discard
             1/1 > return 312 NO_ROUTE: '5'
             1/1 > confirm 2
             1/1 > confirm 3
@@ -456,8 +458,8 @@ fn cc_and_bcc_keys_are_routed_and_the_bcc_header_is_removed() {
         .say(2, 1, [publish_with("", "a", "4", "", &to(list(&["b"; 1000]), list(&["c"; 25])))])
         .say(1, 1, [publish_with("", "a", "3", "", &to(text_value("b"), list(&[])))])
         .expect(expect![[r#"
-            log 8 publish '1' to #1 #2 #3
-            log 9 publish '2' to #3 #4
+            log 9 publish '1' to #2 #3 #4
+            log 10 publish '2' to #4 #5
             2/1 > channel.close 406 PRECONDITION_FAILED - invalid message: 1025 routing keys in the headers CC and BCC, the limit is 1024 (60,40)
             1/1 > channel.close 406 PRECONDITION_FAILED - invalid message: {unacceptable_type_in_header,"CC",longstr} (60,40)
         "#]]);

@@ -27,25 +27,28 @@ fn publishes_become_visible_together_at_the_commit() {
     story.say(2, 1, [consume("a", "c", ""), get("b", "")]).commit().skip();
     story.say(1, 1, [publish("a", "1"), persistent("b", "2"), persistent("a", "3")]).expect(expect![[""]]);
     story.say(1, 1, [TxCommit]).expect(expect![[r#"
-        log 3 staged '1' for #1
-        log 4 staged '2' for #2 persistent
-        log 5 staged '3' for #1
-        log 6 transaction of 3 staged
+        log 4 staged '1' for #2
+        log 5 staged '2' for #3 persistent
+        log 6 staged '3' for #2
+        log 7 transaction of 3 staged
+        log 8 mark #2 up to 6
     "#]]);
     // A get finds a message whose record is not committed yet, and waits for it.
-    story.say(2, 1, [get("b", "")]).expect(expect![[""]]);
-    // Nothing is visible until the transaction's last record is committed.
-    story.commit_to(5, 5).expect(expect![[r#"
-        committed 5, confirmable 5
+    story.say(2, 1, [get("b", "")]).expect(expect![[r#"
+        log 9 mark #3 up to 5
     "#]]);
-    story.commit_to(6, 5).expect(expect![[r#"
-        committed 6, confirmable 5
+    // Nothing is visible until the transaction's last record is committed.
+    story.commit_to(6, 6).expect(expect![[r#"
+        committed 6, confirmable 6
+    "#]]);
+    story.commit_to(9, 6).expect(expect![[r#"
+        committed 9, confirmable 6
         2/1 > get-ok 1: '2', 0 left
         2/1 > deliver 2 to c: '1'
         2/1 > deliver 3 to c: '3'
     "#]]);
-    story.commit_to(6, 6).expect(expect![[r#"
-        committed 6, confirmable 6
+    story.commit_to(9, 7).expect(expect![[r#"
+        committed 9, confirmable 7
         1/1 > tx.commit-ok
     "#]]);
     assert_eq!(story.replica().replicated_text(), story.core.replicated_text());
@@ -56,10 +59,10 @@ fn the_next_transaction_begins_with_the_commit() {
     let mut story = in_transaction();
     story.say(1, 1, [publish("a", "1"), TxCommit, TxCommit, publish("b", "2"), publish("b", "3"), TxCommit]);
     story.expect(expect![[r#"
-        log 3 publish '1' to #1
-        log 4 staged '2' for #2
-        log 5 staged '3' for #2
-        log 6 transaction of 2 staged
+        log 4 publish '1' to #2
+        log 5 staged '2' for #3
+        log 6 staged '3' for #3
+        log 7 transaction of 2 staged
         1/1 > tx.commit-ok
         1/1 > tx.commit-ok
         1/1 > tx.commit-ok
@@ -74,16 +77,16 @@ fn a_rollback_discards_publishes_and_undoes_settlements() {
     story
         .say(1, 1, [ack(2), nack(3, false, true), publish("b", "never"), part("part"), publish("b", "neither")])
         .expect(expect![[r#"
-            log 7 part 'part'
+            log 9 part 'part'
         "#]]);
     // A delivery can be settled only once, even in a transaction, but a rollback makes it unacknowledged again.
     story.say(1, 1, [TxRollback]).expect(expect![[r#"
-        log 8 discard 7
+        log 10 discard 9
         1/1 > tx.rollback-ok
     "#]]);
     assert_eq!(story.core.unclaimed_parts().len(), 0);
     story.say(1, 1, [ack_to(3), nack(4, false, false), TxCommit]).expect(expect![[r#"
-        log 9 transaction of 0 staged, dequeue 3 4 5 6 from #1
+        log 11 transaction of 0 staged, dequeue 4 5 6 7 from #2
         1/1 > tx.commit-ok
     "#]]);
     story.say(1, 1, [TxRollback, ChannelClose]).expect(expect![[r#"
@@ -100,8 +103,8 @@ fn acks_and_rejects_take_effect_with_the_commit_and_free_the_prefetch_then() {
     story.say(1, 1, [ack(2), nack(3, false, true), nack(4, false, false), ack(1)]).expect(expect![[""]]);
     assert_eq!(story.core.stats().messages_unacked, 4);
     story.say(1, 1, [publish("b", "answer"), TxCommit]).expect(expect![[r#"
-        log 9 staged 'answer' for #2
-        log 10 transaction of 1 staged, dequeue 3 5 from #1, requeue 4 in #1, dequeue 8 from #2
+        log 12 staged 'answer' for #3
+        log 13 transaction of 1 staged, dequeue 4 6 from #2, requeue 5 in #2, dequeue 9 from #3
         1/1 > deliver 5 to c: '2' redelivered x1
         1/1 > deliver 6 to c: '4'
         1/1 > deliver 7 to c: '5'
@@ -115,14 +118,14 @@ fn a_delivery_is_settled_once_and_recover_leaves_settled_ones_alone() {
     let mut story = in_transaction();
     story.say(2, 1, (1..=3).map(|n| publish("a", &n.to_string()))).say(1, 1, [consume("a", "c", "")]).skip();
     story.say(1, 1, [ack(1), Command::BasicRecover { requeue: true }]).expect(expect![[r#"
-        log 6 requeue 4 5 in #1
+        log 8 requeue 5 6 in #2
         1/1 > recover-ok
         1/1 > deliver 4 to c: '2' redelivered x1
         1/1 > deliver 5 to c: '3' redelivered x1
     "#]]);
     // Closing the channel rolls the transaction back and requeues all its deliveries.
     story.say(1, 1, [publish("b", "lost"), ack(1)]).expect(expect![[r#"
-        log 7 requeue 4 5 3 in #1
+        log 9 requeue 5 6 4 in #2
         1/1 > channel.close 406 PRECONDITION_FAILED - unknown delivery tag 1 (60,80)
     "#]]);
     story.say(2, 1, [get("a", ""), get("b", "")]).expect(expect![[r#"
@@ -136,10 +139,10 @@ fn closing_the_connection_rolls_back() {
     let mut story = in_transaction();
     story.say(1, 1, [publish("a", "1"), part("part"), publish("a", "2"), part("cut off")]).close_connection(1);
     story.expect(expect![[r#"
-        log 3 part 'part'
-        log 4 part 'cut off'
-        log 5 discard 4
-        log 6 discard 3
+        log 4 part 'part'
+        log 5 part 'cut off'
+        log 6 discard 5
+        log 7 discard 4
     "#]]);
     assert_eq!(story.core.transaction_bytes(), 0);
 }
@@ -154,7 +157,7 @@ fn routing_happens_at_the_publish_and_returns_are_sent_at_the_commit() {
     story.say(1, 1, [TxSelect, mandatory("c", "early"), publish("c", "early too"), mandatory("a", "late")]);
     story.say(2, 1, [declare("c", ""), delete("a", "")]).say(1, 1, [publish("c", "in time")]).skip();
     story.say(1, 1, [TxCommit]).expect(expect![[r#"
-        log 5 publish 'in time' to #3
+        log 6 publish 'in time' to #4
         1/1 > return 312 NO_ROUTE: 'early'
         1/1 > return 312 NO_ROUTE: 'late'
         1/1 > tx.commit-ok
@@ -171,9 +174,9 @@ fn a_commit_omits_queues_that_were_deleted_before_it() {
     let both = publish_with("x", "", "both", "", &BasicProperties { delivery_mode: Some(2), ..Default::default() });
     story.say(1, 1, [ack(1), both.clone(), both]).say(2, 1, [delete("b", "")]).skip();
     story.say(1, 1, [TxCommit]).expect(expect![[r#"
-        log 8 staged 'both' for #1
-        log 9 staged 'both' for #1
-        log 10 transaction of 2 staged
+        log 10 staged 'both' for #2
+        log 11 staged 'both' for #2
+        log 12 transaction of 2 staged
         1/1 > tx.commit-ok
     "#]]);
 }
@@ -183,14 +186,14 @@ fn a_commit_omits_queues_that_were_deleted_before_it() {
 fn a_commit_of_unroutable_messages_waits_for_the_topology() {
     let mut story = uncommitted_story();
     story.say(1, 1, [declare("a", ""), TxSelect, publish("nowhere", "1"), TxCommit]);
-    story.commit_to(1, 0).expect(expect![[r#"
-        log 1 declare queue a
-        committed 1, confirmable 0
+    story.commit_to(2, 1).expect(expect![[r#"
+        log 2 declare queue a
+        committed 2, confirmable 1
         1/1 > queue.declare-ok a, 0 messages, 0 consumers
         1/1 > tx.select-ok
     "#]]);
     story.commit().expect(expect![[r#"
-        committed 1, confirmable 1
+        committed 2, confirmable 2
         1/1 > tx.commit-ok
     "#]]);
 }
@@ -207,21 +210,6 @@ fn tx_and_confirm_modes_are_exclusive_and_commit_needs_tx_mode() {
         1/2 > channel.close 406 PRECONDITION_FAILED - cannot switch from tx to confirm mode (85,10)
         1/3 > channel.close 406 PRECONDITION_FAILED - channel is not transactional (90,20)
         1/4 > channel.close 406 PRECONDITION_FAILED - channel is not transactional (90,30)
-    "#]]);
-}
-
-#[test]
-fn transactions_need_cluster_version_2() {
-    let mut core = Core::new(1);
-    core.promote(&mut Outputs::default());
-    let mut story = Story::with(core);
-    story.say(1, 1, [TxSelect]).expect(expect![[r#"
-        1/1 > connection.close 540 NOT_IMPLEMENTED - transactions need cluster version 2; upgrade all replicas first (90,10)
-    "#]]);
-    story.core.set_cluster_version(2);
-    story.core.set_cluster_version(1);
-    story.say(2, 1, [TxSelect]).expect(expect![[r#"
-        2/1 > tx.select-ok
     "#]]);
 }
 
@@ -366,7 +354,7 @@ fn inconsistent_transaction_records_are_refused_and_change_nothing() {
         ),
         (Record::Part { body: Body::default() }, "is between a transaction's messages and its decision"),
         // The first staged message has already claimed this part.
-        (story.log[first].1.clone(), "names part 7, which is missing, is already claimed, or has another length"),
+        (story.log[first].1.clone(), "names part 9, which is missing, is already claimed, or has another length"),
     ] {
         let refused = core.apply(next, &record).unwrap_err().to_string();
         assert_eq!(refused, format!("record {next} {error}"));

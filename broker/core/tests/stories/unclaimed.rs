@@ -72,7 +72,7 @@ fn no_part_of_a_refused_publish_is_stored() {
         1/1 > channel.close 403 ACCESS_REFUSED - access to exchange 'amq.default' in vhost '/' refused for user 'anna' (60,40)
         1/1 > channel.close 403 ACCESS_REFUSED - access to topic 'other' in exchange 'amq.topic' in vhost '/' refused for user 'anna' (60,40)
         1/1 > channel.close 404 NOT_FOUND - no exchange 'missing' in vhost '/' (60,40)
-        log 4 part 'allowed'
+        log 5 part 'allowed'
     "#]]);
 }
 

@@ -2,7 +2,7 @@
 
 use expect_test::expect;
 use understudy_core::Command::{self, TxCommit, TxSelect};
-use understudy_core::{Core, Outputs, SnapshotScope, UNREPLICATED_MESSAGES_SINCE};
+use understudy_core::{Core, Outputs, SnapshotScope};
 use understudy_protocol::{BasicProperties, FieldTable, FieldValue};
 use understudy_record::{BacklogCursor, Identity, Index, ProcessId, QueueId, Record, ReplicaName, StoreId};
 
@@ -24,7 +24,6 @@ fn local(queue: &str, body: &str) -> Command {
 fn elected(earlier: &Story, mut core: Core, store: u128) -> Story {
     let primary = Identity { name: ReplicaName::new("b"), store: StoreId(store), process: ProcessId(1) };
     let mut out = Outputs::default();
-    core.set_cluster_version(UNREPLICATED_MESSAGES_SINCE);
     core.append(Record::EpochStart { primary, in_sync: Vec::new() }, &mut out);
     core.promote(&mut out);
     let mut story = earlier.successor(core);
@@ -36,7 +35,7 @@ fn elected(earlier: &Story, mut core: Core, store: u128) -> Story {
 /// Store 1 is the primary, and has the queues `q`, with these arguments, and `dead`.
 fn primary_with(more: &[(&str, FieldValue)]) -> Story {
     let to = [("x-dead-letter-exchange", text_value("")), ("x-dead-letter-routing-key", text_value("dead"))];
-    let mut story = elected(&story(), Core::new(1), 1);
+    let mut story = elected(&Story::with(Core::new(1)), Core::new(1), 1);
     story
         .say(1, 1, [declare_with("q", "durable", arguments(&[&to[..], more].concat())), declare("dead", "durable")])
         .skip();
@@ -135,9 +134,6 @@ fn unsupported_combinations_are_replicated() {
     assert!(!is_withheld(&mut story, [TxSelect, local("q", "m"), TxCommit]));
     assert!(!is_withheld(&mut story, [local("q", "m"), local("q", "m"), TxCommit]));
     assert_replicas_agree(&mut story);
-
-    let mut version_3 = crate::harness::story();
-    assert!(!is_withheld(&mut version_3, [declare("q", "durable"), local("q", "m")]));
 }
 
 #[test]
@@ -170,7 +166,7 @@ fn unreplicated_messages_survive_a_restart_but_not_a_failover() {
     story.say(1, 1, [local("q", "a"), persistent("q", "b"), local("q", "c")]);
     let next = elected(&story, story.replica(), 2);
     assert_eq!(lengths(&next.core), [1, 0]);
-    // The last one wrote its checkpoint as a backup, which is not told the cluster version.
+    // The last one wrote its checkpoint as a backup.
     for restarted in [story.own(), from_checkpoint(&story.core), from_checkpoint(&story.own())] {
         assert_eq!(lengths(&elected(&story, restarted, 1).core), [3, 0]);
     }

@@ -34,7 +34,7 @@ fn move_to(set: &str) -> AdminCommand {
 
 fn pair() -> Pair {
     let [a, b] = [Assignment::Here, at("a")].map(|to| {
-        let mut story = marked_story();
+        let mut story = story();
         story.administer([assign(1, to), AdminCommand::SetGroup { state: "{}".into() }]).skip();
         story
     });
@@ -331,7 +331,7 @@ fn a_cancelled_move_leaves_the_source_whole_and_the_map_discards_the_copy() {
 
 #[test]
 fn the_map_discards_nothing_that_an_owner_has() {
-    let mut standalone = marked_story();
+    let mut standalone = story();
     standalone.say(1, 1, [declare("q", ""), publish("q", "one")]).skip();
     assert!(standalone.administer([assign(1, at("b"))]).take_text().starts_with("refused: "));
     standalone.administer([assign(1, Assignment::Here), assign(1, at("b"))]);
@@ -426,11 +426,10 @@ fn publishers_that_outpace_the_copy_wait_until_it_has_caught_up_or_is_cancelled(
 #[test]
 fn annotations_move_with_their_message_and_end_with_a_purge() {
     let mut pair = pair();
-    [&mut pair.a, &mut pair.b].into_iter().for_each(|story| story.core.set_cluster_version(6));
     let queue = understudy_record::QueueId(pair.a.say(1, 1, [declare("q", "")]).core.last_index());
     let message = pair.a.say(1, 1, [publish("q", "m")]).core.last_index();
     let (headers, mut out) = (FieldTable::new().with("x-opt-tries", 3).to_bytes(), Outputs::default());
-    pair.a.core.append(understudy_record::ExtendedRecord::Annotations { queue, message, headers }.into(), &mut out);
+    pair.a.core.append(understudy_record::Record::Annotations { queue, message, headers }, &mut out);
     pair.a.end_step(out);
     pair.start().finish();
     assert!(pair.b.replica().replicated_text().contains("x-opt-tries"));

@@ -28,39 +28,41 @@ fn virtual_hosts_are_isolated() {
     story.say(2, 1, [get("q", "no-ack"), get("q", "no-ack"), get("q", "no-ack"), get("q", "no-ack")]);
     story.say(2, 1, [unbind("q", "amq.direct", "k"), delete("q", "")]);
     story.expect(expect![[r#"
-        log 1 create vhost shop
-        log 2 declare queue q durable
-        log 3 declare fanout exchange x
-        log 4 bind #2 to x by ''
+        log 2 create vhost shop
+        log 3 declare queue q durable
+        log 4 declare fanout exchange x
+        log 5 bind #3 to x by ''
         1/1 > queue.declare-ok q, 0 messages, 0 consumers
         1/1 > exchange.declare-ok
         1/1 > queue.bind-ok
-        log 5 in @1: declare queue q durable
-        log 6 in @1: declare fanout exchange x
-        log 7 in @1: bind #5 to x by ''
+        log 6 in @2: declare queue q durable
+        log 7 in @2: declare fanout exchange x
+        log 8 in @2: bind #6 to x by ''
         2/1 > queue.declare-ok q, 0 messages, 0 consumers
         2/1 > exchange.declare-ok
         2/1 > queue.bind-ok
-        log 8 publish 'in /' to #2
-        log 9 publish 'in shop' to #5
-        log 10 in @1: bind #5 to amq.direct by 'k'
+        log 9 publish 'in /' to #3
+        log 10 publish 'in shop' to #6
+        log 11 in @2: bind #6 to amq.direct by 'k'
         2/1 > queue.bind-ok
-        log 11 publish 'somewhere' to #5
-        log 12 publish 'more' to #5
-        log 13 in @1: delete exchange x
+        log 12 publish 'somewhere' to #6
+        log 13 publish 'more' to #6
+        log 14 in @2: delete exchange x
         2/1 > exchange.delete-ok
-        log 14 dequeue 8 from #2
+        log 15 mark #3 up to 9
+        log 16 dequeue 9 from #3
         1/1 > get-ok 1: 'in /', 0 left
         1/1 > get-empty
-        log 15 dequeue 9 from #5
-        log 16 dequeue 11 from #5
-        log 17 dequeue 12 from #5
+        log 17 mark #6 up to 10
+        log 18 mark #6 up to 12
+        log 19 mark #6 up to 13
+        log 20 dequeue 10 12 13 from #6
         2/1 > get-ok 1: 'in shop', 2 left
         2/1 > get-ok 2: 'somewhere', 1 left
         2/1 > get-ok 3: 'more', 0 left
         2/1 > get-empty
-        log 18 in @1: unbind #5 to amq.direct by 'k'
-        log 19 delete queue #5
+        log 21 in @2: unbind #6 to amq.direct by 'k'
+        log 22 delete queue #6
         2/1 > queue.unbind-ok
         2/1 > queue.delete-ok, 0 messages
     "#]]);
@@ -69,7 +71,7 @@ fn virtual_hosts_are_isolated() {
     story.expect(expect![[r#"
         2/1 > channel.close 404 NOT_FOUND - no queue 'q' in vhost 'shop' (60,70)
         2/2 > channel.close 404 NOT_FOUND - no exchange 'x' in vhost 'shop' (60,40)
-        log 20 in @1: declare queue q exclusive
+        log 23 in @2: declare queue q exclusive
         2/3 > queue.declare-ok q, 0 messages, 0 consumers
         3/1 > channel.close 405 RESOURCE_LOCKED - cannot obtain exclusive access to locked queue 'q' in vhost 'shop'. It could be originally declared on another connection or the exclusive property value does not match that of the original declaration. (50,30)
     "#]]);
@@ -85,7 +87,7 @@ fn adding_a_vhost_is_idempotent_and_a_missing_vhost_refuses_connections() {
         as it was
         as it was
         refused: a virtual host needs a name
-        log 1 create vhost shop
+        log 2 create vhost shop
         refused: virtual host '/' cannot be deleted
         refused: there is no virtual host 'none'
         1 refused: 530 NOT_ALLOWED - vhost none not found (10,40)
@@ -97,9 +99,9 @@ fn an_uncommitted_vhost_is_invisible_to_clients() {
     let mut story = uncommitted_story();
     story.administer([add_vhost("shop")]).enter(1, "+root", "shop").commit().enter(1, "+root", "shop");
     story.expect(expect![[r#"
-        log 1 create vhost shop
+        log 2 create vhost shop
         1 refused: 530 NOT_ALLOWED - vhost shop not found (10,40)
-        committed 1, confirmable 1
+        committed 2, confirmable 2
     "#]]);
 }
 
@@ -117,15 +119,15 @@ fn deleting_a_vhost_removes_only_its_own_queues_and_connections() {
     story.skip().administer([delete_vhost("shop")]);
     story.say(2, 1, [declare("late", "")]).enter(3, "+root", "shop");
     story.expect(expect![[r#"
-        log 18 discard 17
-        log 19 delete queue #12
-        log 20 delete queue #11
-        log 21 delete vhost @1
+        log 25 discard 22
+        log 26 delete queue #16
+        log 27 delete queue #15
+        log 28 delete vhost @2
         3 refused: 530 NOT_ALLOWED - vhost shop not found (10,40)
     "#]]);
     story.commit().close_connection(2).say(1, 1, [get("q", "")]);
     story.expect(expect![[r#"
-        committed 21, confirmable 21
+        committed 28, confirmable 28
         2/0 > connection.close 320 CONNECTION_FORCED - vhost 'shop' is deleted (0,0)
         1/1 > get-ok 3: '2', 0 left
     "#]]);
@@ -133,8 +135,8 @@ fn deleting_a_vhost_removes_only_its_own_queues_and_connections() {
     // The name can be reused for a new, empty virtual host.
     story.administer([add_vhost("shop")]).commit().enter(4, "+root", "shop").say(4, 1, [declare("q", "passive")]);
     story.expect(expect![[r#"
-        log 22 create vhost shop
-        committed 22, confirmable 22
+        log 29 create vhost shop
+        committed 29, confirmable 29
         4/1 > channel.close 404 NOT_FOUND - no queue 'q' in vhost 'shop' (50,10)
     "#]]);
 }
@@ -147,7 +149,7 @@ fn a_vhost_can_be_deleted_while_its_messages_are_being_loaded() {
     story.say(1, 1, [get("q", "")]).skip();
     story.administer([delete_vhost("shop")]).answer();
     story.expect(expect![[r#"
-        log 5 delete vhost @1
+        log 7 delete vhost @2
         1/0 > connection.close 320 CONNECTION_FORCED - vhost 'shop' is deleted (0,0)
     "#]]);
 }
@@ -209,7 +211,10 @@ fn the_default_vhost_needs_no_vhost_records() {
     story.say(1, 1, [delete_exchange("x", ""), delete("q", "")]);
     let tells = |record: &Record| matches!(record, Record::In { .. } | Record::Admin(_));
     assert!(!story.log.iter().any(|(_, record)| tells(record)));
-    assert_eq!(story.core.snapshot_topology(), []);
+    assert_eq!(
+        story.core.snapshot_topology(),
+        [understudy_record::BasePiece::MarksBegin { unmarked_up_to: understudy_record::Index(0) }]
+    );
 }
 
 #[test]
@@ -225,38 +230,15 @@ fn vhost_limits_apply_to_new_queues_and_connections() {
     story.administer([AdminCommand::SetLimit { of: shop(), limit: Limit::MaxQueues, value: None }]);
     story.say(1, 2, [declare("c", "")]);
     story.expect(expect![[r#"
-        log 4 limit @1 to None connections, Some(1) queues
-        log 5 limit @1 to Some(2) connections, Some(1) queues
+        log 5 limit @2 to None connections, Some(1) queues
+        log 6 limit @2 to Some(2) connections, Some(1) queues
         as it was
         refused: max-channels applies to users, not to virtual hosts
         1/1 > queue.declare-ok a, 0 messages, 0 consumers
         1/1 > channel.close 406 PRECONDITION_FAILED - cannot declare queue 'c': queue limit in vhost 'shop' (1) is reached (50,10)
         3 refused: 530 NOT_ALLOWED - access to vhost 'shop' refused for user 'root': connection limit (2) is reached (10,40)
-        log 6 limit @1 to Some(2) connections, None queues
-        log 7 in @1: declare queue c
+        log 7 limit @2 to Some(2) connections, None queues
+        log 8 in @2: declare queue c
         1/2 > queue.declare-ok c, 0 messages, 0 consumers
-    "#]]);
-}
-
-#[test]
-fn vhosts_and_users_need_cluster_version_3() {
-    let mut core = Core::new(1);
-    core.set_cluster_version(2);
-    let mut out = Outputs::default();
-    core.promote(&mut out);
-    let mut story = Story::with(core);
-    let declare = AdminCommand::DeclareQueue {
-        vhost: short("/"),
-        name: short("q"),
-        durable: true,
-        auto_delete: false,
-        arguments: bytes::Bytes::new(),
-    };
-    story.administer([add_vhost("shop"), add_user("anna"), AdminCommand::DeleteUser { name: short("guest") }, declare]);
-    story.expect(expect![[r#"
-        refused: virtual hosts, users, permissions, limits and policies need cluster version 3; upgrade all replicas first
-        refused: virtual hosts, users, permissions, limits and policies need cluster version 3; upgrade all replicas first
-        refused: virtual hosts, users, permissions, limits and policies need cluster version 3; upgrade all replicas first
-        log 1 declare queue q durable
     "#]]);
 }

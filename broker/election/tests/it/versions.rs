@@ -4,7 +4,7 @@ use expect_test::expect;
 use understudy_election::{Decision, Lease, Loss, decide};
 use understudy_record::version::ClusterVersion;
 
-use crate::case::{Case, healthy, ms};
+use crate::case::{Case, healthy, knows, ms};
 
 /// The cluster version of the Lease that the election writes.
 fn written(case: &Case) -> ClusterVersion {
@@ -88,4 +88,33 @@ fn a_lease_is_recovered_at_the_version_of_the_stores() {
         blocked
         RecoveryUnsafe: the Lease is missing, and some confirmed messages may exist only on these replicas: the build of a supports versions 1 to 2, but the cluster is at version 3: upgrade to a build that supports version 3; the cluster version cannot be lowered, the build of b supports versions 1 to 2, but the cluster is at version 3: upgrade to a build that supports version 3; the cluster version cannot be lowered, the build of c supports versions 1 to 2, but the cluster is at version 3: upgrade to a build that supports version 3; the cluster version cannot be lowered. Bring them back, or accept the loss of any confirmed messages that the remaining replicas lack by setting the annotation understudy.dev/force-recovery
     "#]]);
+}
+
+/// The replicas in `new` run a build that serves only version 6. The Lease and the stores are at version 5.
+fn with_new_builds(mut case: Case, new: &[&str]) -> Case {
+    case = case.at_version(5).builds(&["a", "b", "c"], 5);
+    for name in new {
+        case.report(name).knows = knows(6, 6);
+    }
+    case
+}
+
+#[test]
+fn an_election_raises_an_old_cluster_once_no_older_build_answers() {
+    let stopped = || healthy(&["a", "b", "c"]).gone("a").lost_primary(&["b", "c"], Loss::Reset, 0);
+    assert_eq!(written(&with_new_builds(stopped(), &["b", "c"])), ClusterVersion(6));
+    assert_eq!(written(&with_new_builds(stopped(), &["b", "c"]).forcing("c")), ClusterVersion(6));
+    let without_lease = with_new_builds(healthy(&["a", "b", "c"]), &["a", "b", "c"]).lease_deleted_unseen();
+    assert_eq!(written(&without_lease), ClusterVersion(6));
+}
+
+#[test]
+fn an_old_cluster_continues_without_a_new_build() {
+    let stopped = healthy(&["a", "b", "c"]).gone("a").lost_primary(&["b", "c"], Loss::Reset, 0);
+    let case = with_new_builds(stopped, &["b"]).log_ends("b", 3, 60);
+    case.check(expect![[r#"
+        elect at version 7: epoch 4 held by c/c/1; in sync: c/c
+        PrimaryGone: the process of primary a has exited
+    "#]]);
+    assert_eq!(written(&case), ClusterVersion(5));
 }

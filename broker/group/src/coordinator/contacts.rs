@@ -10,16 +10,13 @@ use crate::{
     Configuration, Directions, Held, History, Peer, Peers, Reply, Report, Request, SetState, Standing, next_move,
 };
 
-const IGNORES_CATALOG: &str = "it has applied a newer catalog than the first set has, so it ignores this one; the first set \
-                               seems to have lost data, or to have been restored from an older backup";
-
 /// What the coordinator knows of one set.
 #[derive(Default)]
 pub(super) struct Contact {
     /// `None` until the first exchange has ended. While the set is stale, its report here has no virtual hosts, so that only a
     /// review can act on them.
     pub(super) peer: Option<Peer>,
-    /// `None` before the first reply, and for a set that runs 0.1.1.
+    /// `None` before the first reply, and for the first set.
     pub(super) standing: Option<Standing>,
     /// The sequence of the latest request that it has answered, or 0.
     pub(super) answered: u64,
@@ -118,11 +115,6 @@ impl Coordinator {
         let Some(contact) = self.contacts.get_mut(set) else { return News::default() };
         let (copy, description) =
             if request.directions.wants_copy { (configuration, None) } else { (None, configuration) };
-        // Only a set that runs 0.1.1 ignores a catalog without showing why.
-        let is_ignored = request.catalog.as_ref().is_some_and(|catalog| report.applied != Some(catalog.stamp));
-        if is_ignored && standing.is_none() && !report.is_ready && description.is_none() && report.problems.is_empty() {
-            report.problems.push(IGNORES_CATALOG.to_owned());
-        }
         match standing.as_ref().filter(|_| is_stale) {
             Some(Standing { history, origin, .. }) => {
                 let known = contact.review.take().filter(|review| review.history == *history);

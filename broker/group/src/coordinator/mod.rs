@@ -41,8 +41,6 @@ pub struct Coordinator {
     recovers_since: Option<u64>,
     /// The spec lists all sets: it has been sent since the loss, or an administrator says so.
     trusts_spec: bool,
-    /// Of the first set, as of the last step.
-    has_older_backup: bool,
     demand: u64,
     /// As of the last step.
     unix_seconds: u64,
@@ -77,7 +75,6 @@ impl Coordinator {
             sequence: 0,
             recovers_since: None,
             trusts_spec: false,
-            has_older_backup: false,
             demand: 0,
             unix_seconds: 0,
             stage: Stage::Done,
@@ -161,7 +158,6 @@ impl Coordinator {
         if let Some(state) = local.state.as_ref().filter(|state| **state != self.state) {
             self.state = state.clone();
         }
-        self.has_older_backup = local.has_older_backup;
         let spec = self.state.spec();
         self.contacts.retain(|set, _| spec.set(set).is_some());
         spec.sets.iter().for_each(|set| _ = self.contacts.entry(set.name.clone()).or_default());

@@ -41,30 +41,16 @@ impl Coordinator {
         self.sequence
     }
 
-    /// The reason to refuse temporary objects and removals, if a replica of any set runs a release without them.
+    /// Temporary objects and removals need the reports of all sets.
     ///
     /// # Errors
     /// If a set has not answered yet.
-    pub fn check_releases(&self) -> Result<Option<String>, String> {
-        if self.has_older_backup {
-            return Ok(Some(Self::outdated(self.state.own_set())));
-        }
-        for set in self.confirming_sets().filter(|set| *set != self.state.own_set()) {
-            let contact = self.contacts.get(set).filter(|contact| contact.answered > 0);
-            let contact = contact.ok_or_else(|| format!("set '{set}' has not answered the first set yet"))?;
-            if contact.standing.as_ref().is_none_or(|standing| standing.uses.is_none() || standing.has_older_backup) {
-                return Ok(Some(Self::outdated(set)));
-            }
-        }
-        Ok(None)
-    }
-
-    /// The refusal of [`Self::check_releases`].
-    pub fn outdated(set: &str) -> String {
-        format!(
-            "set '{set}' runs a release without temporary queues, deletions and purges in spread vhosts; upgrade every \
-             replica, or use a vhost that is not spread"
-        )
+    pub fn check_contacts(&self) -> Result<(), String> {
+        let is_silent = |set: &&str| {
+            *set != self.state.own_set() && self.contacts.get(*set).is_none_or(|contact| contact.answered == 0)
+        };
+        let silent: Option<&str> = self.confirming_sets().find(is_silent);
+        silent.map_or(Ok(()), |set| Err(format!("set '{set}' has not answered the first set yet")))
     }
 
     /// The command that begins a removal, or the reason to refuse it. The removal is complete once the first set's state no longer
@@ -80,9 +66,7 @@ impl Coordinator {
         if object.key().len() > MAX_KEY_BYTES {
             return Ok(Err("the binding's arguments are too large; remove it with the management API".to_owned()));
         }
-        if let Some(refusal) = self.check_releases()? {
-            return Ok(Err(refusal));
-        }
+        self.check_contacts()?;
         if !state.is_removing(object) {
             self.begin_declarations(state, std::iter::empty())?;
         }
@@ -143,7 +127,7 @@ impl Coordinator {
         // A set that has not received a binding yet would not delete its auto-delete exchange by itself.
         let orphans = orphans(configuration, &due);
         let store = (!orphans.is_empty()).then(|| self.state.with_removals(&orphans).store());
-        store.into_iter().chain(due.iter().chain(&orphans).map(SpreadObject::removal)).collect()
+        store.into_iter().chain(due.iter().chain(&orphans).cloned().map(AdminCommand::RemoveSpreadObject)).collect()
     }
 
     /// Counts only the reports to requests after `after`. `own` is the first set's current use.
@@ -173,7 +157,7 @@ impl Coordinator {
         let contact = self.contacts.get(set).filter(|contact| contact.is_reachable() && contact.review.is_none())?;
         let has_queue = contact.peer.as_ref()?.report.applied.is_some_and(|applied| applied >= queue.declared);
         let is_current = contact.answered > queue.claimed.max(after);
-        contact.standing.as_ref()?.uses.as_ref().filter(|_| has_queue && is_current)
+        Some(&contact.standing.as_ref()?.uses).filter(|_| has_queue && is_current)
     }
 
     /// The queues that are bound to the object, if it is an exchange.

@@ -74,7 +74,7 @@ impl GroupState {
         self.history.as_ref()
     }
 
-    /// 0.1.1 does not log the end of a catalog.
+    /// A state that release 0.1.1 has stored does not show the end of a catalog.
     pub(crate) fn completed_stamp(&self) -> Option<Stamp> {
         if self.history.is_some() { self.completed } else { Some(self.stamp) }
     }

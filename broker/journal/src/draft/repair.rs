@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use roaring::RoaringTreemap;
 use understudy_record::Index;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 
 use super::snapshot::Snapshot;
 use super::{CheckpointError, Draft, Pace};
@@ -54,7 +54,7 @@ impl Draft {
         }
         for source in sources {
             source.health = source.id.and_then(|id| health.get(&id).copied()).unwrap_or(Health::Intact);
-            if source.health == Health::Incomplete && ExtraVariant::DropUnrepairedSegment.is_enabled() {
+            if source.health == Health::Incomplete && is_broken(Variant::DropUnrepairedSegment) {
                 source.live_messages = 0;
             }
         }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use understudy_record::version::ClusterVersion;
 use understudy_record::{BasePiece, Index, Position};
 
 use super::live::{Census, Range};
@@ -68,7 +69,7 @@ pub(super) fn read(storage: &dyn Storage, depth: Depth) -> Result<Inspection, St
     let meta = &meta;
     let StoreMeta { id, epoch: known_epoch, generation, version, .. } = *meta;
     found.store = Some(StoreSeen { id, known_epoch, generation, version });
-    if let Err(error) = recovery::check_version(storage, meta) {
+    if let Err(error) = recovery::check_version(storage, meta, ClusterVersion::NEWEST) {
         found.damage.push(Damage::of_opening(STORE_NAME, error)?);
     }
 
@@ -329,6 +330,7 @@ impl CheckpointSeen {
             | BasePiece::Retained { .. }
             | BasePiece::Stream(_)
             | BasePiece::Branch(_)
+            | BasePiece::Record(_)
             | BasePiece::PropertySizes { .. }
             | BasePiece::Unreplicated { .. }
             | BasePiece::Message { .. }

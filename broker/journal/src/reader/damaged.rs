@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Frame, FrameKind, Index, LogId, Position};
 
 use super::{Located, LogReader, MAX_READ_ATTEMPTS, ReadError, lock};
@@ -251,7 +251,7 @@ impl LogReader {
 }
 
 fn to_ask(peers: &dyn Peers) -> std::ops::Range<usize> {
-    0..if ExtraVariant::RepairFromOnePeer.is_enabled() { 1 } else { peers.count() }
+    0..if is_broken(Variant::RepairFromOnePeer) { 1 } else { peers.count() }
 }
 
 pub(super) fn unless_damaged<T>(read: Result<T, ReadError>) -> Result<Option<T>, ReadError> {

@@ -24,7 +24,7 @@ const AT_WORK: Duration = Duration::from_millis(20);
 const QUEUE: QueueId = QueueId(Index(1));
 
 /// Like [`SMALL`], but retains some of the log before a checkpoint.
-const RETAINING: Options = Options { segment_bytes: 1500, retain_bytes: 3500, retain_for_followers_bytes: 0 };
+const RETAINING: Options = Options { retain_bytes: 3500, ..crate::story::SMALL };
 
 type Failed = Box<dyn std::error::Error + Send + Sync>;
 

@@ -12,7 +12,7 @@ use crate::request::warnings::Warnings;
 /// Fields of a form that are searched for its file.
 const MAX_FIELDS: usize = 16;
 
-/// Takes the file out of a form, and decodes text that has a byte-order mark or is in UTF-16.
+/// Takes the file out of a form, and decodes text that has a byte-order mark.
 pub(crate) async fn normalise(request: Request<Bytes>, warnings: &Warnings) -> Result<Request<Bytes>> {
     let (mut head, mut body) = request.into_parts();
     let boundary = head.headers.get(CONTENT_TYPE).and_then(|kind| multer::parse_boundary(kind.to_str().ok()?).ok());

@@ -138,7 +138,7 @@ impl Call {
 
     /// The same, with one outcome for each change.
     pub(crate) async fn try_changes(&self, changes: Vec<AdminChange>) -> Result<Vec<AdminOutcome>> {
-        self.api.host().administer_for(self.user.name(), self.client_address(), changes).await
+        self.api.host().administer(self.user.name(), self.client_address(), changes).await
     }
 
     /// Runs parsing or sorting on another thread, when it is this user's turn.

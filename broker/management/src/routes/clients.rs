@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 use understudy_core::{
-    AdminCommand, AdminRequest, ChannelId, ConnectionDescription, ConnectionId, ConsumerDescription, ConsumerProgress,
-    Core, Principal, SessionDescription,
+    AdminCommand, ChannelId, ConnectionDescription, ConnectionId, ConsumerDescription, ConsumerProgress, Core,
+    Principal, SessionDescription,
 };
 use understudy_definitions::from_arguments;
 use understudy_record::ShortStr;
@@ -64,12 +64,12 @@ pub(super) async fn close(call: Call) -> Result<Response> {
     }
     let reason: String =
         call.header("x-reason").unwrap_or("Closed via management plugin").chars().take(MAX_REASON).collect();
-    let close = |id| AdminCommand::CloseConnection { id, reason: reason.clone() }.into();
-    let mut requests: Vec<AdminRequest> = connections.iter().map(|connection| close(connection.state.id)).collect();
+    let close = |id| AdminCommand::CloseConnection { id, reason: reason.clone() };
+    let mut requests: Vec<AdminCommand> = connections.iter().map(|connection| close(connection.state.id)).collect();
     // Sessions without a connection are not listed, and would resume even after a password change.
     let name: Option<String> = call.optional_text("user")?.filter(|name| may_close(name));
     let name = name.and_then(|name| ShortStr::try_from(Principal::parse(&name).person()).ok());
-    requests.extend(name.map(|user| AdminRequest::DisconnectUser { user, reason }));
+    requests.extend(name.map(|user| AdminCommand::DisconnectUser { user, reason }));
     call.primary().administer(requests).await?;
     Ok(response::no_content())
 }

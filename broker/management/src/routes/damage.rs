@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde_json::json;
-use understudy_core::{AdminRequest, RECORDS_PER_LOOKUP, RecordUse};
+use understudy_core::{AdminCommand, RECORDS_PER_LOOKUP, RecordUse};
 use understudy_record::{Index, ShortStr};
 
 use crate::error::{ApiError, Result};
@@ -74,8 +74,8 @@ pub(super) async fn give_up(call: Call) -> Result<Response> {
     }
     let (mut given_up, mut held): (Vec<u64>, Vec<u64>) = Default::default();
     for records in unreadable.chunks(RECORDS_PER_LOOKUP) {
-        let request = AdminRequest::GiveUp { records: records.to_vec() };
-        call.api().host().apply_request(call.user().name(), call.client_address(), request).await?;
+        let request = AdminCommand::GiveUp { records: records.to_vec() };
+        call.api().host().apply_locally(call.user().name(), call.client_address(), request).await?;
         let left: Vec<Damaged> = describe(&call, records.to_vec()).await?;
         for &Index(record) in records {
             if left.iter().any(|it| it.record == record) { held.push(record) } else { given_up.push(record) }

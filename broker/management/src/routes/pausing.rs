@@ -1,6 +1,6 @@
 //! Pausing and resuming a queue's deliveries.
 
-use understudy_core::{AdminRequest, Command};
+use understudy_core::{AdminCommand, Command};
 
 use crate::error::{ApiError, Result};
 use crate::model::accounting;
@@ -16,7 +16,7 @@ pub(super) async fn set<const PAUSES: bool>(call: Call) -> Result<Response> {
     let id = super::queues::find(&call).await?.ok_or_else(ApiError::not_found)?;
     let contents = call.primary().inspect(move |core| core.contents(id)).await?.filter(|_| PAUSES);
     contents.as_ref().and_then(accounting::pause_warning).into_iter().for_each(|warning| call.warn(warning));
-    let request = AdminRequest::PauseQueue { vhost, queue: name, pauses: PAUSES };
-    call.api().host().apply_request(call.user().name(), call.client_address(), request).await?;
+    let request = AdminCommand::PauseQueue { vhost, queue: name, pauses: PAUSES };
+    call.api().host().apply_locally(call.user().name(), call.client_address(), request).await?;
     Ok(response::no_content())
 }

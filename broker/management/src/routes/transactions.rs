@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use serde_json::{Value, json};
-use understudy_core::{AdminRequest, BranchDescription, Core};
+use understudy_core::{AdminCommand, BranchDescription, Core};
 use understudy_record::ShortStr;
 use understudy_record::branch::{Decision, Xid};
 
@@ -71,8 +71,8 @@ pub(super) async fn problem(call: &Call) -> Result<Option<Problem>> {
 /// The command names the owner, so it cannot decide a branch that another user has since prepared with this XID.
 async fn resolve(call: &Call, decision: Option<Decision>) -> Result<Response> {
     let BranchDescription { vhost, user, xid, .. } = find(call).await?;
-    let request = AdminRequest::ResolveBranch { vhost, user, xid, decision };
-    call.api().host().apply_request(call.user().name(), call.client_address(), request).await?;
+    let request = AdminCommand::ResolveBranch { vhost, user, xid, decision };
+    call.api().host().apply_locally(call.user().name(), call.client_address(), request).await?;
     Ok(response::no_content())
 }
 

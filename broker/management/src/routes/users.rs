@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use serde_json::{Value, json};
-use understudy_core::{Account, AdminCommand, Core, GUEST};
+use understudy_core::{Account, Core, GUEST};
 use understudy_definitions::Plan;
 use understudy_proto::AdminChange;
 use understudy_proto::admin_change::Change;
@@ -104,7 +104,7 @@ pub(super) async fn delete_many(call: Call) -> Result<Response> {
     }
     if known.is_empty() {
         // Even an empty request waits for the commit of earlier changes. The operator relies on that.
-        call.primary().administer(Vec::<AdminCommand>::new()).await?;
+        call.primary().administer(Vec::new()).await?;
         if let Some(name) = unknown.first() {
             call.revoke_absent(deletion(name)).await?;
         }

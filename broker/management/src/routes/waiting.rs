@@ -2,7 +2,7 @@
 //! retained dead letters.
 
 use serde_json::{Value, json};
-use understudy_core::{AdminRequest, BrowsePage, ConnectionInfo, Core, MESSAGES_PER_SLICE};
+use understudy_core::{AdminCommand, BrowsePage, ConnectionInfo, Core, MESSAGES_PER_SLICE};
 use understudy_record::{Index, QueueId, ShortStr};
 
 use super::browse;
@@ -39,9 +39,9 @@ pub(super) async fn purge<const IS_EXCHANGE: bool>(call: Call) -> Result<Respons
     let id: QueueId = find::<IS_EXCHANGE>(&call).await?;
     let (vhost, name): (ShortStr, ShortStr) = (call.name("vhost")?, call.name("name")?);
     let up_to: Index = call.primary().inspect(Core::last_index).await?;
-    let request: AdminRequest = AdminRequest::PurgeWaiting { vhost, name, is_exchange: IS_EXCHANGE, up_to };
+    let request: AdminCommand = AdminCommand::PurgeWaiting { vhost, name, is_exchange: IS_EXCHANGE, up_to };
     loop {
-        call.api().host().apply_request(call.user().name(), call.client_address(), request.clone()).await?;
+        call.api().host().apply_locally(call.user().name(), call.client_address(), request.clone()).await?;
         if call.primary().inspect(move |core| core.oldest_waiting(id)).await?.is_none_or(|oldest| oldest > up_to) {
             return Ok(response::no_content());
         }
@@ -57,8 +57,8 @@ pub(super) async fn retry_now(call: Call) -> Result<Response> {
         let waiting = call.primary().inspect(move |core| core.waiting_retries(id, after, MESSAGES_PER_SLICE)).await?;
         let messages: Vec<Index> = waiting.iter().map(|it| it.message).take_while(|index| *index <= up_to).collect();
         let Some(&last) = messages.last() else { return Ok(response::no_content()) };
-        let request: AdminRequest = AdminRequest::RetryNow { vhost: vhost.clone(), queue: queue.clone(), messages };
-        call.api().host().apply_request(call.user().name(), call.client_address(), request).await?;
+        let request: AdminCommand = AdminCommand::RetryNow { vhost: vhost.clone(), queue: queue.clone(), messages };
+        call.api().host().apply_locally(call.user().name(), call.client_address(), request).await?;
         after = last;
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::gather::{OPTIONAL_SET_TIMEOUT, read_json};
@@ -18,9 +17,6 @@ impl Routed<'_> {
         for (set, answer) in self.ask_all(Asked::Directly, OPTIONAL_SET_TIMEOUT).await {
             let part: Result<Value, String> = match answer {
                 Ok(response) if set == self.members.own && !response.status().is_success() => return response,
-                Ok(response) if response.status() == StatusCode::NOT_FOUND => {
-                    Ok(json!({"incomplete": ["Its release is too old for this report."]}))
-                }
                 Ok(response) => read_json(set, response).await,
                 Err(cause) => Err(cause),
             };

@@ -4,13 +4,12 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use understudy_core::{Account, AdminCommand, AdminRequest, DefinitionSelection};
+use understudy_core::{Account, AdminCommand, DefinitionSelection};
 use understudy_group::{GroupSpec, GroupStatus};
 use understudy_proto::{AdminChange, AdminOutcome, Definitions};
 use understudy_record::{Epoch, ReplicaName};
 
 use crate::error::ApiError;
-use crate::state::compat::released_form;
 use crate::state::link::{LinkId, LinkReport};
 
 #[async_trait::async_trait]
@@ -24,38 +23,21 @@ pub trait Host: Send + Sync {
     /// Those who have logged in to this process by single sign-on.
     fn people(&self) -> Vec<Person>;
 
-    /// Returns one outcome per change, once the changes are committed.
-    async fn administer(&self, changes: Vec<AdminChange>) -> Result<Vec<AdminOutcome>, ApiError>;
-
-    /// The same, logged as the change of this user.
-    async fn administer_for(
-        &self,
-        _user: &str,
-        _client: Option<SocketAddr>,
-        changes: Vec<AdminChange>,
-    ) -> Result<Vec<AdminOutcome>, ApiError> {
-        self.administer(changes).await
-    }
-
-    /// Carries out the request in this set only, waits for its commit, and logs it as this user's change.
-    async fn apply_request(
+    /// Returns one outcome per change, once the changes are committed. They are logged as this user's.
+    async fn administer(
         &self,
         user: &str,
         client: Option<SocketAddr>,
-        request: AdminRequest,
-    ) -> Result<(), ApiError> {
-        self.apply_locally(user, client, released_form(&request).ok_or_else(ApiError::not_found)?).await
-    }
+        changes: Vec<AdminChange>,
+    ) -> Result<Vec<AdminOutcome>, ApiError>;
 
-    /// The older form of [`Self::apply_request`], for pauses and XA decisions. Only the default of that method calls it.
+    /// Carries out the command in this set only, waits for its commit, and logs it as this user's change.
     async fn apply_locally(
         &self,
-        _user: &str,
-        _client: Option<SocketAddr>,
-        _command: AdminCommand,
-    ) -> Result<(), ApiError> {
-        Err(ApiError::not_found())
-    }
+        user: &str,
+        client: Option<SocketAddr>,
+        command: AdminCommand,
+    ) -> Result<(), ApiError>;
 
     /// The outcomes that [`Self::administer`] would return, and each queue whose messages the changed policies would discard,
     /// with that effect. Changes nothing.
@@ -66,9 +48,7 @@ pub trait Host: Send + Sync {
     ) -> Result<(Vec<AdminOutcome>, Vec<(String, String)>), ApiError>;
 
     /// Only the selected definitions, with their patterns as they were written.
-    async fn select_definitions(&self, _selection: DefinitionSelection) -> Result<Definitions, ApiError> {
-        Err(ApiError::unavailable("this host cannot select definitions"))
-    }
+    async fn select_definitions(&self, selection: DefinitionSelection) -> Result<Definitions, ApiError>;
 
     /// `topology`: with exchanges, queues and bindings.
     async fn definitions(&self, topology: bool) -> Result<Definitions, ApiError>;
@@ -81,15 +61,11 @@ pub trait Host: Send + Sync {
 
     async fn change_group(&self, change: GroupChange) -> Result<GroupOutcome, ApiError>;
 
-    async fn resolve_group_conflict(&self, _resolution: GroupResolution) -> Result<(), ApiError> {
-        Err(ApiError::not_found())
-    }
+    async fn resolve_group_conflict(&self, resolution: GroupResolution) -> Result<(), ApiError>;
 
     fn links(&self) -> Vec<LinkReport>;
 
-    fn link(&self, id: &LinkId) -> Option<LinkReport> {
-        self.links().into_iter().find(|link| link.id == *id)
-    }
+    fn link(&self, id: &LinkId) -> Option<LinkReport>;
 
     /// Returns whether the link exists.
     fn restart_link(&self, id: &LinkId) -> bool;
@@ -100,14 +76,10 @@ pub trait Host: Send + Sync {
     /// Another replica's report, or `None` if it does not answer promptly.
     async fn peer_report(&self, name: &ReplicaName) -> Option<NodeReport>;
 
-    /// Another replica's [`Api::health`](crate::Api::health). `None` if it does not answer, or runs an earlier release.
-    async fn peer_health(&self, _name: &ReplicaName) -> Option<serde_json::Value> {
-        None
-    }
+    /// Another replica's [`Api::health`](crate::Api::health). `None` if it does not answer.
+    async fn peer_health(&self, name: &ReplicaName) -> Option<serde_json::Value>;
 
-    fn process_facts(&self) -> ProcessFacts {
-        ProcessFacts::default()
-    }
+    fn process_facts(&self) -> ProcessFacts;
 }
 
 #[derive(Debug)]

@@ -3,7 +3,6 @@
 
 pub(crate) mod access;
 pub(crate) mod clock;
-mod compat;
 pub(crate) mod connections;
 pub(crate) mod direct;
 pub(crate) mod events;

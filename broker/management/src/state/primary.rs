@@ -4,13 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use understudy_core::{AdminRequest, ConnectionId, ConnectionInfo, Core};
+use understudy_core::{AdminCommand, ConnectionId, ConnectionInfo, Core};
 use understudy_journal::LogReader;
 use understudy_node::{AdminReply, ClientEvent, ControlEvent, Event, Flow, Inspection, NodeStatus, RoleStatus, Shared};
 use understudy_record::ShortStr;
 
 use crate::error::{ApiError, Result};
-use crate::state::compat::administer_event;
 use crate::state::direct::Direct;
 use crate::state::placement::{Location, listed_queues};
 use crate::state::sample::{DelaySample, QueueSample};
@@ -127,10 +126,9 @@ impl Primary {
         self.in_slices(&self.inspect(Core::delay_queue_ids).await?, FIGURES_PER_SLICE, DelaySample::read).await
     }
 
-    /// Carries out the requests and waits for their commit. Fails with the first refusal.
-    pub(crate) async fn administer(&self, requests: Vec<impl Into<AdminRequest>>) -> Result<()> {
-        let requests: Vec<AdminRequest> = requests.into_iter().map(Into::into).collect();
-        let outcomes = self.ask(|reply| administer_event(requests, reply)).await?;
+    /// Carries out the commands and waits for their commit. Fails with the first refusal.
+    pub(crate) async fn administer(&self, commands: Vec<AdminCommand>) -> Result<()> {
+        let outcomes = self.ask(|reply| ControlEvent::Administer(commands, reply)).await?;
         let refusal = outcomes.into_iter().find_map(std::result::Result::err);
         refusal.map_or(Ok(()), |refusal| Err(ApiError::bad_request(refusal.to_string())))
     }

@@ -57,7 +57,8 @@ impl Node {
         let cx = &mut self.cx;
         let Role::Backup(backup, upstream) = &mut self.role else { return };
         let Some((lease, version)) = self.lease.held() else { return };
-        if let Err(why) = cx.io.supported_versions().check(lease.cluster_version()) {
+        // The store's version is the higher one if an administrator has restored an old Lease.
+        if let Err(why) = cx.io.supported_versions().check(lease.cluster_version().max(backup.cluster_version())) {
             return self.suspend_for_upgrade(why);
         }
         self.needs_upgrade = None;
@@ -271,11 +272,8 @@ impl Node {
                     self.divergences.resolve_own();
                     upstream.send(ToPrimary::CaughtUp(floor));
                 }
-                BackupOutput::Fetch { epoch, sync_id, queue, from } => {
-                    upstream.send(ToPrimary::Fetch { epoch, sync_id, queue, from });
-                }
-                BackupOutput::FetchBatch { epoch, sync_id, queues } => {
-                    upstream.send(ToPrimary::FetchBatch { epoch, sync_id, queues });
+                BackupOutput::Fetch { epoch, sync_id, queues } => {
+                    upstream.send(ToPrimary::Fetch { epoch, sync_id, queues });
                 }
                 BackupOutput::Close(reason) => {
                     tracing::warn!("closing the connection to the primary: {reason}");
@@ -350,7 +348,7 @@ impl Node {
         }
     }
 
-    /// This build does not know the Lease's cluster version. It neither follows nor stands for election until that changes.
+    /// This build cannot serve at the Lease's cluster version. It does not follow until an election or an upgrade changes that.
     fn suspend_for_upgrade(&mut self, why: UnknownVersion) {
         let reason = format!("this build {why}");
         if self.needs_upgrade.as_ref() != Some(&reason) {

@@ -18,7 +18,6 @@ use understudy_replication::LeaseAnswer;
 use crate::checkpoint::Checkpoints;
 use crate::context::{Context, Failure};
 use crate::divergence::{DamagedReads, Divergences};
-use crate::event::Question;
 use crate::intake::Intake;
 use crate::lease_view::LeaseView;
 use crate::restart::Restart;
@@ -27,8 +26,8 @@ use crate::shutdown::{Hibernation, Shutdown};
 use crate::standby::Standby;
 use crate::terms::Terms;
 use crate::{
-    ClientEvent, ControlEvent, ControlRequest, Event, FollowerEvent, Inspection, JournalCommand, JournalEvent,
-    LeaseEvent, MemoryPlan, NodeConfig, NodeIo, Outgoing, RecordedSets, Recovered, Shared, TransientOptions, Writer,
+    ClientEvent, ControlEvent, Event, FollowerEvent, Inspection, JournalCommand, JournalEvent, LeaseEvent, MemoryPlan,
+    NodeConfig, NodeIo, Outgoing, RecordedSets, Recovered, Shared, TransientOptions, Writer,
 };
 
 /// Units of [`Core::take_work`] in one slice: about 5 ms, and more than a full read of ordinary publishes takes.
@@ -201,10 +200,7 @@ impl Node {
             Event::Upstream(link, event) => self.handle_upstream(link, event),
             Event::Lease(LeaseEvent::Seen(seen)) => self.handle_lease_seen(seen),
             Event::Lease(LeaseEvent::Answer(epoch, answer)) => self.handle_lease_answer(epoch, answer),
-            Event::Control(event) => match ControlRequest::try_from(event) {
-                Ok(request) => self.handle_request(request),
-                Err(event) => self.handle_control(event),
-            },
+            Event::Control(event) => self.handle_control(event),
             // A primary acts on them at the end of this batch; a backup sends them with its next acknowledgement.
             Event::Alarms(alarms) => self.cx.alarms = alarms,
             Event::Settings(settings) => {
@@ -282,19 +278,6 @@ impl Node {
         }
     }
 
-    fn handle_request(&mut self, request: ControlRequest) {
-        let cx = &mut self.cx;
-        match (request, &mut self.role) {
-            (ControlRequest::Administer(requests, reply), Role::Primary(role)) => role.administer(requests, reply, cx),
-            (ControlRequest::Administer(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
-            (ControlRequest::Barrier(reply), Role::Primary(role)) => role.commit_barrier(reply, cx),
-            (ControlRequest::Barrier(_), _) => {}
-            (ControlRequest::SetLinkEnds(ends), _) => cx.core.set_link_ends(ends),
-            (ControlRequest::Seal(sealed, claim, reply), Role::Primary(role)) => role.seal(sealed, claim, reply, cx),
-            (ControlRequest::Seal(.., reply), _) => _ = reply.send(Err(cx.not_primary())),
-        }
-    }
-
     fn handle_control(&mut self, event: ControlEvent) {
         let cx = &mut self.cx;
         match (event, &mut self.role) {
@@ -304,9 +287,14 @@ impl Node {
             (ControlEvent::ReadDefinitions { topology, reply }, Role::Primary(_)) => {
                 _ = reply.send(Ok(cx.core.definitions(topology)));
             }
-            (ControlEvent::Inspect(Inspection(Question::Read(read))), Role::Primary(_)) => read(&cx.core),
-            // Only a primary is inspected, and the others have become a `ControlRequest`.
-            (ControlEvent::Inspect(_) | ControlEvent::Administer(..) | ControlEvent::Seal(..), _) => {}
+            (ControlEvent::Administer(commands, reply), Role::Primary(role)) => role.administer(commands, reply, cx),
+            (ControlEvent::Administer(_, reply), _) => _ = reply.send(Err(cx.not_primary())),
+            (ControlEvent::Barrier(reply), Role::Primary(role)) => role.commit_barrier(reply, cx),
+            (ControlEvent::SetLinkEnds(ends), _) => cx.core.set_link_ends(ends),
+            (ControlEvent::Seal(sealed, claim, reply), Role::Primary(role)) => role.seal(sealed, claim, reply, cx),
+            (ControlEvent::Seal(.., reply), _) => _ = reply.send(Err(cx.not_primary())),
+            (ControlEvent::Inspect(Inspection(read)), Role::Primary(_)) => read(&cx.core),
+            (ControlEvent::Inspect(_) | ControlEvent::Barrier(_), _) => {}
             (ControlEvent::HandOver { reply, .. }, _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::ReadDefinitions { reply, .. }, _) => _ = reply.send(Err(cx.not_primary())),
             (ControlEvent::Move(request, reply), Role::Primary(role)) => role.request_move(*request, reply),

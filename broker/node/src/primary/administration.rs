@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use understudy_core::{AdminRequest, Core, Outputs};
+use understudy_core::{AdminCommand, Core, Outputs};
 use understudy_record::Index;
 
 use crate::{AdminOutcomes, AdminReply};
@@ -21,7 +21,7 @@ impl AdminReplies {
 
 /// A request in progress.
 pub(super) struct AdminJob {
-    commands: VecDeque<AdminRequest>,
+    commands: VecDeque<AdminCommand>,
     is_amid_command: bool,
     is_barrier: bool,
     outcomes: AdminOutcomes,
@@ -29,7 +29,7 @@ pub(super) struct AdminJob {
 }
 
 impl AdminJob {
-    pub(super) fn new(commands: Vec<AdminRequest>, reply: AdminReply<AdminOutcomes>) -> Self {
+    pub(super) fn new(commands: Vec<AdminCommand>, reply: AdminReply<AdminOutcomes>) -> Self {
         Self {
             commands: commands.into(),
             is_amid_command: false,
@@ -53,7 +53,7 @@ impl AdminJob {
         if !self.is_amid_command
             && let Some(command) = self.commands.pop_front()
         {
-            self.outcomes.push(core.handle_admin(command, out));
+            self.outcomes.push(core.administer(command, out));
         }
         self.is_amid_command = core.continue_administration(out);
         let Some(reply) = self.reply.take_if(|_| !self.is_amid_command && self.commands.is_empty()) else {

@@ -12,9 +12,7 @@ use bytes::{Bytes, BytesMut};
 use understudy_core::{Core, QueueFilter};
 use understudy_record::branch::BranchRecord;
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{
-    BasePiece, Body, ExtendedRecord, Frame, KeyedBy, Message, QueueId, Record, RecordError, ShortStr,
-};
+use understudy_record::{BasePiece, Body, Frame, KeyedBy, Message, QueueId, Record, RecordError, ShortStr};
 
 /// Verdicts are kept for this many queues beyond twice the number that exist. A lagging standby still needs those of deleted ones.
 const SPARE_VERDICTS: usize = 4096;
@@ -68,9 +66,7 @@ impl ChosenQueues {
                 true
             }
             BasePiece::Stream(record) => self.contains(record.queue, core),
-            _ if let Some(ExtendedRecord::Annotations { queue, .. } | ExtendedRecord::Defer { queue, .. }) =
-                piece.extended() =>
-            {
+            BasePiece::Record(Record::Annotations { queue, .. } | Record::Defer { queue, .. }) => {
                 self.contains(*queue, core)
             }
             BasePiece::Rejections { rejections } => {
@@ -84,13 +80,8 @@ impl ChosenQueues {
     /// `None` if the record is sent as it is.
     fn replacement(&mut self, record: Record, core: &Core) -> Option<Record> {
         match record {
-            _ if let Some(
-                ExtendedRecord::QueueKey { queue, .. }
-                | ExtendedRecord::Annotations { queue, .. }
-                | ExtendedRecord::Defer { queue, .. },
-            ) = record.extended() =>
-            {
-                (!self.contains(*queue, core)).then_some(Record::Withheld)
+            Record::QueueKey { queue, .. } | Record::Annotations { queue, .. } | Record::Defer { queue, .. } => {
+                (!self.contains(queue, core)).then_some(Record::Withheld)
             }
             Record::Publish { targets, message } => {
                 let targets = self.fewer_targets(&targets, core)?;

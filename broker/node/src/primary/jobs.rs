@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use understudy_core::{ChannelId, Command, ConnectionId, Core, DiskLevel, LONG_WAIT, Outputs, SessionCommand};
-use understudy_record::variant::{ExtraVariant, Variant, is_broken};
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, ShortStr};
 
 use super::administration::{AdminJob, AdminReplies};
@@ -94,8 +94,8 @@ impl Job {
         let Self::Commands(id, commands) = self else { return false };
         let Some((channel, command)) = commands.front() else { return false };
         core.must_wait(*id, *channel, command)
-            || core.waits_for_memory(*id, command) && !ExtraVariant::PublishWithoutMemory.is_enabled()
-            || core.waits_for_disk(*id, *channel, command) && !ExtraVariant::PublishWithoutDisk.is_enabled()
+            || core.waits_for_memory(*id, command) && !is_broken(Variant::PublishWithoutMemory)
+            || core.waits_for_disk(*id, *channel, command) && !is_broken(Variant::PublishWithoutDisk)
     }
 
     /// Whether it waits until memory or disk space is freed, rather than for a commit or a session.
@@ -202,7 +202,7 @@ impl Jobs {
                 && matches!(jobs.back(), Some(Job::End { answer: false, .. }))
                 && jobs.front().is_some_and(|job| job.waits_for_room(core))
             {
-                if ExtraVariant::RunAfterAbandonedPublish.is_enabled()
+                if is_broken(Variant::RunAfterAbandonedPublish)
                     && let Some(Job::Commands(_, commands)) = jobs.front_mut()
                 {
                     commands.pop_front();

@@ -26,7 +26,7 @@ mod transfers;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use understudy_core::{AdminRequest, Core, LONG_WAIT, Outputs, PartLoad};
+use understudy_core::{AdminCommand, Core, LONG_WAIT, Outputs, PartLoad};
 use understudy_election::{Lease, Version};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::version::ClusterVersion;
@@ -48,7 +48,7 @@ use self::loads::{LoadedMessages, LoadedPart, Loads};
 use self::log_sizes::LogSizes;
 use self::moves::Moves;
 use self::scrubber::Scrubber;
-pub use self::seal::{SEAL_CLAIMED, SEAL_SINCE};
+pub use self::seal::SEAL_CLAIMED;
 use self::seal::{SEALED, SealReplies};
 use self::slow_replicas::SlowDisk;
 use self::streams::Streams;
@@ -193,7 +193,7 @@ impl PrimaryRole {
         cx.core.trust_delivery_marks_from(continuous_from);
         cx.core.append(Record::EpochStart { primary: cx.me.clone(), in_sync }, &mut role.out);
         // Directly after the start of the epoch, which `Node::review_seal_request` relies on.
-        if cx.shared.is_seal_requested() && cluster_version >= SEAL_SINCE {
+        if cx.shared.is_seal_requested() {
             tracing::warn!("{SEALED}: clients are refused until it is unsealed");
             cx.core.append(Record::Admin(Admin::Seal { sealed: true }), &mut role.out);
         }
@@ -318,7 +318,7 @@ impl PrimaryRole {
     /// Runs the commands in order, even if some fail, and answers them together.
     pub(crate) fn administer(
         &mut self,
-        commands: Vec<AdminRequest>,
+        commands: Vec<AdminCommand>,
         reply: AdminReply<AdminOutcomes>,
         cx: &mut Context,
     ) {
@@ -593,7 +593,6 @@ impl PrimaryRole {
 
     /// Records of `version` may be written from here on. The journal has already been told to store the version.
     fn adopt_version(&mut self, version: ClusterVersion, core: &mut Core) {
-        core.set_cluster_version(version.0);
         if let Some(record) = Record::once_an_epoch(self.replication.epoch(), version) {
             core.append(record, &mut self.out);
         }

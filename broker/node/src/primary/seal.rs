@@ -4,20 +4,13 @@
 //! A planned promotion claims the seal for its standby before it promotes it. The source never learns the outcome, so the claim
 //! stands for a promotion: it keeps other standbys from using the seal, and the source from being unsealed by mistake.
 
-use understudy_record::version::ClusterVersion;
-use understudy_record::{Admin, ExtendedRecord, Index, Position, Record, SealClaim, StoreId};
+use understudy_record::{Admin, Index, Position, Record, SealClaim, StoreId};
 
 use super::PrimaryRole;
 use crate::AdminReply;
 use crate::context::Context;
 
 pub(super) const SEALED: &str = "the cluster is sealed for the promotion of its standby";
-
-/// The first cluster version that has a seal.
-pub const SEAL_SINCE: ClusterVersion = ClusterVersion(4);
-
-/// The first cluster version that records a claim on the seal.
-const CLAIMS_SINCE: ClusterVersion = ClusterVersion(6);
 
 /// The start of a refusal that repeating the request cannot overcome.
 pub const SEAL_CLAIMED: &str = "a planned promotion has claimed the seal";
@@ -44,9 +37,6 @@ impl PrimaryRole {
         cx: &mut Context,
     ) {
         let obstacle = match self.change_obstacle() {
-            None if self.replication.cluster_version() < SEAL_SINCE => {
-                Some("sealing needs cluster version 4: finish the upgrade of all replicas")
-            }
             None if sealed && self.replication.is_below_min_in_sync() => {
                 Some("a seal cannot be confirmed while fewer than minInSync replicas are in sync")
             }
@@ -65,8 +55,8 @@ impl PrimaryRole {
         };
         // Written even if nothing changes: its commit proves that this replica is still the primary.
         let mut index = cx.core.append(Record::Admin(Admin::Seal { sealed }), &mut self.out);
-        if claimant != cx.core.seal_claimant() && self.replication.cluster_version() >= CLAIMS_SINCE {
-            index = cx.core.append(ExtendedRecord::SealClaimant { standby: claimant }.into(), &mut self.out);
+        if claimant != cx.core.seal_claimant() {
+            index = cx.core.append(Record::SealClaimant { standby: claimant }, &mut self.out);
         }
         self.linger.cut_short();
         if sealed {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use understudy_election::Cause;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, ReplicaName};
 use understudy_replication::Primary;
 
@@ -31,7 +31,7 @@ pub(super) struct SlowDisk {
 impl SlowDisk {
     /// `cause` began this term.
     pub(super) fn new(cause: Option<Cause>, cx: &Context) -> Self {
-        let is_successor: bool = cause.is_some_and(Cause::is_slow_disk) && !ExtraVariant::PassSlowRoleOn.is_enabled();
+        let is_successor: bool = cause.is_some_and(Cause::is_slow_disk) && !is_broken(Variant::PassSlowRoleOn);
         let proven_at: Duration = if is_successor { cx.now + QUIET_PERIOD } else { Duration::ZERO };
         Self { proven_at, next_attempt: Duration::ZERO }
     }

@@ -9,8 +9,8 @@ use understudy_core::{
 };
 use understudy_journal::LogReader;
 use understudy_record::stream::{StreamChange, StreamRecord};
-use understudy_record::variant::ExtraVariant;
-use understudy_record::{ExtendedRecord, Index, Message, Record, SessionChange, ShortStr};
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{Index, Message, Record, SessionChange, ShortStr};
 use understudy_replication::LogReadError;
 
 use super::log_reads::{read_messages, read_part};
@@ -32,7 +32,6 @@ pub struct TransferReader {
     records: VecDeque<TransferRecord>,
     /// Keeps the parts in the log.
     items: Vec<TransferItem>,
-    shares_bodies: bool,
 }
 
 impl TransferReader {
@@ -46,15 +45,7 @@ impl TransferReader {
             step: Some(step),
             records: VecDeque::new(),
             items: Vec::new(),
-            shares_bodies: false,
         }
-    }
-
-    /// If the target [shares bodies](understudy_core::Core::shares_moved_bodies), one record serves all queues in which a message
-    /// has the same deadline and no cached key.
-    #[must_use]
-    pub fn sharing_bodies(self, shares_bodies: bool) -> Self {
-        Self { shares_bodies, ..self }
     }
 
     /// # Errors
@@ -65,9 +56,7 @@ impl TransferReader {
             Some(TransferStep::Finish(counts)) => TransferStep::Finish(counts),
             Some(TransferStep::Activate) => TransferStep::Activate,
             Some(TransferStep::Records(items)) => {
-                (self.records, self.items) = (read_items(&items, self.shares_bodies, reader)?, items);
-                // A target that shares no bodies is below cluster version 6, and may not know these records.
-                self.records.retain(|it| self.shares_bodies || it.record.extended().is_none());
+                (self.records, self.items) = (read_items(&items, reader)?, items);
                 TransferStep::Records(self.take_records(reader)?)
             }
             None if self.records.is_empty() => return Ok(None),
@@ -114,8 +103,8 @@ fn weigh(record: &Record) -> (usize, usize) {
             (offsets.len(), offsets.iter().map(|(name, _)| name.as_bytes().len()).sum())
         }
         Record::Seen { keys, .. } => (keys.len(), keys.iter().map(|key| key.exchange.as_bytes().len()).sum()),
-        record if let Some(ExtendedRecord::Annotations { headers, .. }) = record.extended() => (0, headers.len()),
-        record if let Some(ExtendedRecord::Defer { messages, .. }) = record.extended() => (2 * messages.len(), 0),
+        Record::Annotations { headers, .. } => (0, headers.len()),
+        Record::Defer { messages, .. } => (2 * messages.len(), 0),
         Record::QueueDeclare(spec) => (0, spec.arguments.len()),
         Record::ExchangeDeclare(spec) => (0, spec.arguments.len()),
         Record::Bind(binding) | Record::Unbind(binding) => (0, binding.arguments.len()),
@@ -124,11 +113,8 @@ fn weigh(record: &Record) -> (usize, usize) {
     }
 }
 
-fn read_items(
-    items: &[TransferItem],
-    shares_bodies: bool,
-    reader: &mut LogReader,
-) -> Result<VecDeque<TransferRecord>, LogReadError> {
+/// One record serves all queues in which a message has the same deadline and no cached key.
+fn read_items(items: &[TransferItem], reader: &mut LogReader) -> Result<VecDeque<TransferRecord>, LogReadError> {
     let stored = items.iter().filter_map(|item| match item {
         TransferItem::Message { index, message: None, .. } => Some(*index),
         _ => None,
@@ -151,9 +137,9 @@ fn read_items(
                 (*queue, *index, *expires_ms, message, parts)
             }
         };
-        let may_share: bool = shares_bodies && !std::mem::take(&mut follows_notice);
+        let may_share: bool = !std::mem::take(&mut follows_notice);
         if let Some(last) = records.back_mut().filter(|last| is_open && last.index == index)
-            && (last.expires_ms == expires_ms || ExtraVariant::ShareAcrossDeadlines.is_enabled())
+            && (last.expires_ms == expires_ms || is_broken(Variant::ShareAcrossDeadlines))
             && let Record::Publish { targets, .. } = &mut last.record
             && targets.len() < TRANSFER_BATCH_MESSAGES
         {

@@ -67,7 +67,7 @@ fn config(replicated_only: bool) -> NodeConfig {
 impl Scene {
     /// Replica 1 is the primary, with the in-sync set `set`. It has stored its epoch and written the Lease once.
     pub(crate) fn of_primary(set: &[u64]) -> Self {
-        Self::of_primary_at(ClusterVersion::FIRST, set)
+        Self::of_primary_at(ClusterVersion::OLDEST, set)
     }
 
     pub(crate) fn of_primary_at(cluster_version: ClusterVersion, set: &[u64]) -> Self {
@@ -76,7 +76,7 @@ impl Scene {
 
     pub(crate) fn with_manual_promotion(set: &[u64]) -> Self {
         let config = NodeConfig { automatic_promotion: false, ..config(false) };
-        Self::of_configured_primary(config, ClusterVersion::FIRST, set)
+        Self::of_configured_primary(config, ClusterVersion::OLDEST, set)
     }
 
     fn of_configured_primary(config: NodeConfig, cluster_version: ClusterVersion, set: &[u64]) -> Self {
@@ -93,7 +93,7 @@ impl Scene {
     }
 
     pub(crate) fn with_durability(replicated_only: bool, holder: u64, epoch: Epoch, set: &[u64]) -> Self {
-        let mut scene = Self::started(config(replicated_only), ClusterVersion::FIRST);
+        let mut scene = Self::started(config(replicated_only), ClusterVersion::OLDEST);
         scene.see_lease(holder, epoch, set);
         scene
     }

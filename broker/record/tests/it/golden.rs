@@ -6,10 +6,10 @@ use expect_test::{Expect, expect};
 use understudy_record::branch::{BranchRecord, BranchSpec, Decision, SettlementKind, Xid};
 use understudy_record::stream::{ChunkReader, StoredOffset, StreamBlock, StreamChange, StreamRecord, pack_chunk};
 use understudy_record::{
-    BasePiece, Binding, Body, DeathReason, DeliveryMark, Destination, Epoch, ExchangeKind, ExchangeSpec,
-    ExtendedRecord, Frame, HeldKey, HeldMessage, Identity, Index, KeyedBy, Member, Message, MessageKey, PartRef,
-    Position, ProcessId, QueueId, QueueSpec, Record, RecordError, Rejection, ReplicaName, Replicate, Rope, SeenKey,
-    Settled, ShortStr, StateDigest, StoreId, VhostId,
+    BasePiece, Binding, Body, DeathReason, DeliveryMark, Destination, Epoch, ExchangeKind, ExchangeSpec, Frame,
+    HeldKey, HeldMessage, Identity, Index, KeyedBy, Member, Message, MessageKey, PartRef, Position, ProcessId, QueueId,
+    QueueSpec, Record, RecordError, Rejection, ReplicaName, Replicate, Rope, SeenKey, Settled, ShortStr, StateDigest,
+    StoreId, VhostId,
 };
 
 fn hex(bytes: &[u8]) -> String {
@@ -890,40 +890,39 @@ fn branches() {
 }
 
 #[test]
-fn extended_records() {
-    check_record(&ExtendedRecord::Deadlines { message_ms: 300, key_ms: 0 }.into(), &expect!["82ac0200\n"]);
-    check_record(&ExtendedRecord::KeyHorizon { wall_ms: 9 }.into(), &expect!["850900000000000000\n"]);
+fn records_of_version_6() {
+    check_record(&Record::Deadlines { message_ms: 300, key_ms: 0 }, &expect!["82ac0200\n"]);
+    check_record(&Record::KeyHorizon { wall_ms: 9 }, &expect!["850900000000000000\n"]);
     let key = MessageKey(std::array::from_fn(|at| at as u8));
-    let keyed = |is_replicated| ExtendedRecord::QueueKey { queue: queue(5), key, expires_ms: 7, is_replicated }.into();
+    let keyed = |is_replicated| Record::QueueKey { queue: queue(5), key, expires_ms: 7, is_replicated };
     check_record(&keyed(true), &expect!["8305000000000000000f0e0d0c0b0a09\n08070605040302010007\n"]);
     check_record(&keyed(false), &expect!["8405000000000000000f0e0d0c0b0a09\n08070605040302010007\n"]);
-    let displaced = ExtendedRecord::Displaced { messages: vec![(queue(5), Index(6))] };
+    let displaced = Record::Displaced { messages: vec![(queue(5), Index(6))] };
     let expected = expect!["86010000000500000000000000060000\n0000000000\n"];
-    check_record(&displaced.clone().into(), &expected);
-    check_piece(&displaced.into(), &expected);
-    check_record(&ExtendedRecord::SealClaimant { standby: None }.into(), &expect!["8700\n"]);
-    check_record(&ExtendedRecord::Refusers { queues: vec![queue(5)] }.into(), &expect!["89010000000500000000000000\n"]);
-    let annotations = ExtendedRecord::Annotations { queue: queue(5), message: Index(6), headers: "h".into() };
-    check_record(&annotations.clone().into(), &expect!["88050000000000000006000000000000\n000100000068\n"]);
-    check_piece(&annotations.into(), &expect!["88050000000000000006000000000000\n000100000068\n"]);
+    check_record(&displaced, &expected);
+    check_piece(&BasePiece::Record(displaced), &expected);
+    check_record(&Record::SealClaimant { standby: None }, &expect!["8700\n"]);
+    check_record(&Record::Refusers { queues: vec![queue(5)] }, &expect!["89010000000500000000000000\n"]);
+    let annotations = Record::Annotations { queue: queue(5), message: Index(6), headers: "h".into() };
+    check_record(&annotations, &expect!["88050000000000000006000000000000\n000100000068\n"]);
+    check_piece(&BasePiece::Record(annotations), &expect!["88050000000000000006000000000000\n000100000068\n"]);
     let messages = vec![understudy_record::Deferral { message: Index(6), due_ms: 7, failures: 2 }];
-    let defer = |is_replicated| ExtendedRecord::Defer {
-        queue: queue(5),
-        messages: messages.clone(),
-        is_staged: true,
-        is_replicated,
-    };
+    let defer =
+        |is_replicated| Record::Defer { queue: queue(5), messages: messages.clone(), is_staged: true, is_replicated };
     let expected = expect!["8a050000000000000001010000000600\n0000000000000702000000\n"];
-    check_record(&defer(true).into(), &expected);
-    check_piece(&defer(true).into(), &expected);
-    check_piece(&defer(false).into(), &expect!["8b050000000000000001010000000600\n0000000000000702000000\n"]);
-    let claimed = ExtendedRecord::SealClaimant { standby: Some(StoreId(5)) };
+    check_record(&defer(true), &expected);
+    check_piece(&BasePiece::Record(defer(true)), &expected);
+    check_piece(
+        &BasePiece::Record(defer(false)),
+        &expect!["8b050000000000000001010000000600\n0000000000000702000000\n"],
+    );
+    let claimed = Record::SealClaimant { standby: Some(StoreId(5)) };
     let expected = expect!["87010500000000000000000000000000\n0000\n"];
-    check_record(&claimed.clone().into(), &expected);
-    check_piece(&claimed.into(), &expected);
+    check_record(&claimed, &expected);
+    check_piece(&BasePiece::Record(claimed), &expected);
 
     for (record, followed) in
-        [(keyed(true), keyed(true)), (keyed(false), Record::Withheld), (defer(false).into(), Record::Withheld)]
+        [(keyed(true), keyed(true)), (keyed(false), Record::Withheld), (defer(false), Record::Withheld)]
     {
         let frame = Frame::record(Position::new(Epoch(1), Index(9)), Index(0), &record, &mut BytesMut::new());
         assert_eq!(frame.since().unwrap().0, 6);

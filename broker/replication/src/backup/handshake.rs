@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use understudy_record::LogId;
 
-use super::{Backup, BackupOutput, Building, Connection, FollowError, snapshot};
+use super::{Backup, BackupOutput, Building, Connection, FollowError};
 use crate::message::{HalfBase, Hello, Resume, Welcome};
 
 impl Backup {
@@ -99,7 +99,11 @@ impl Backup {
                 match &mut self.building {
                     Building::Snapshot(catch_up) if catch_up.id() == named => {
                         out.push(BackupOutput::Barrier(self.session));
-                        out.extend(catch_up.resume(now).map(|request| snapshot::fetch(named.epoch, sync_id, request)));
+                        out.extend(catch_up.resume(now).map(|queues| BackupOutput::Fetch {
+                            epoch: named.epoch,
+                            sync_id,
+                            queues,
+                        }));
                     }
                     // The snapshot was completed after the hello was sent.
                     Building::Nothing if self.completed == Some(named) => {

@@ -78,10 +78,8 @@ pub enum BackupOutput {
     Acknowledge(Acknowledge),
     /// Tell the primary that the snapshot is complete, and its floor: the index that this backup must reach to join.
     CaughtUp(Index),
-    /// Ask the primary for a queue's backlog, starting at `from`.
-    Fetch { epoch: Epoch, sync_id: SyncId, queue: QueueId, from: BacklogCursor },
-    /// Ask the primary for the backlogs of several small queues in one request. Requires cluster version 4.
-    FetchBatch { epoch: Epoch, sync_id: SyncId, queues: Vec<(QueueId, BacklogCursor)> },
+    /// Ask the primary for the backlogs of these queues, each from its cursor.
+    Fetch { epoch: Epoch, sync_id: SyncId, queues: Vec<(QueueId, BacklogCursor)> },
     /// Close the connection and dial again.
     Close(String),
     /// Discard the incomplete snapshot and read the old log again, as at startup.

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{BasePiece, Epoch, Frame, Index};
+use understudy_record::{BasePiece, Frame, Index};
 
 use super::{Backup, BackupOutput, Building, Connection, FollowError, Session};
-use crate::catch_up::{CatchUp, Request};
+use crate::catch_up::CatchUp;
 use crate::history::History;
-use crate::message::{Acknowledge, Backlog, Base, SyncId, Waiting};
+use crate::message::{Acknowledge, Backlog, Base, Waiting};
 use crate::primary::RESUME_TIMEOUTS;
 
 /// A resync that receives no chunk for this many backup timeouts is restarted. The lower bound is there because a chunk
@@ -131,8 +131,8 @@ impl Backup {
     pub(super) fn fetch_next(&mut self, out: &mut Vec<BackupOutput>) {
         let Building::Snapshot(catch_up) = &mut self.building else { return };
         let (epoch, sync_id) = (self.known_epoch, catch_up.id().sync_id);
-        while let Some(request) = catch_up.next_request(self.cluster_version) {
-            out.push(fetch(epoch, sync_id, request));
+        while let Some(queues) = catch_up.next_request() {
+            out.push(BackupOutput::Fetch { epoch, sync_id, queues });
         }
         let reached = self.history.last().index >= self.floor; // the log has every record that the chunks reflect
         let reached = reached || is_broken(Variant::CompleteSnapshotEarly);
@@ -148,12 +148,5 @@ impl Backup {
                 self.floor = self.floor.max(self.history.last().index);
             }
         }
-    }
-}
-
-pub(super) fn fetch(epoch: Epoch, sync_id: SyncId, queues: Request) -> BackupOutput {
-    match queues[..] {
-        [(queue, from)] => BackupOutput::Fetch { epoch, sync_id, queue, from },
-        _ => BackupOutput::FetchBatch { epoch, sync_id, queues },
     }
 }

@@ -3,14 +3,10 @@
 
 use understudy_election::Continuity;
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::version::ClusterVersion;
 use understudy_record::{Index, Member};
 
 use super::{Primary, PrimaryOutput, StreamId};
 use crate::message::{Hello, PrimaryMessage};
-
-/// Builds that do not know this version cannot decode [`PrimaryMessage::LogId`].
-const LOG_ID_SINCE: ClusterVersion = ClusterVersion(4);
 
 impl Primary {
     /// Sets what the Lease that elected this primary records about the log.
@@ -18,8 +14,8 @@ impl Primary {
         self.continuity = Some(continuity);
     }
 
-    pub(super) fn send_log_id(&self, stream: StreamId, hello: &Hello, out: &mut Vec<PrimaryOutput>) {
-        if let Some(log_id) = self.history.log_id().filter(|_| hello.knows.newest >= LOG_ID_SINCE) {
+    pub(super) fn send_log_id(&self, stream: StreamId, out: &mut Vec<PrimaryOutput>) {
+        if let Some(log_id) = self.history.log_id() {
             out.push(PrimaryOutput::Send(stream, PrimaryMessage::LogId(log_id)));
         }
     }

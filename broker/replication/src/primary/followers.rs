@@ -22,7 +22,7 @@ impl Primary {
         // Rule 9 comes first: an epoch of another log says nothing about this primary.
         if let Some(why) = self.foreign_log(hello) {
             self.drop_streams_of(now, &hello.follower, out);
-            self.send_log_id(stream, hello, out);
+            self.send_log_id(stream, out);
             return self.refuse(stream, &why, out);
         }
         if hello.epoch > self.epoch {
@@ -91,7 +91,7 @@ impl Primary {
             None => Resume::Base,
         };
         self.commit.limit_durable(&member, common);
-        self.send_log_id(stream, hello, out);
+        self.send_log_id(stream, out);
         let welcome = Welcome { epoch: self.epoch, primary: self.config.me.clone(), version: self.version, resume };
         out.push(PrimaryOutput::Send(stream, PrimaryMessage::Welcome(welcome)));
         self.lost.remove(&member);

@@ -185,7 +185,7 @@ impl Primary {
             None if can_resume && is_cheap => Resume::After(common),
             None => Resume::Base,
         };
-        self.send_log_id(stream, hello, out);
+        self.send_log_id(stream, out);
         let welcome = Welcome { epoch: self.epoch, primary: self.config.me.clone(), version: self.version, resume };
         out.push(PrimaryOutput::Send(stream, PrimaryMessage::Welcome(welcome)));
         let mut follower = Follower::new(now, hello, hello.follower.member(false), resume, common, self.last().index);

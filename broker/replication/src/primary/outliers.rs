@@ -11,7 +11,7 @@ mod trial;
 
 use std::time::Duration;
 
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Identity, Index, Member};
 
 use self::gauge::Gauge;
@@ -264,7 +264,7 @@ impl Primary {
         self.outliers.measure(now, self.last().index);
         self.outliers.tick(now);
         self.end_turn(now, out);
-        let needed: usize = if ExtraVariant::RemoveNeededOutlier.is_enabled() { 1 } else { self.members_needed() };
+        let needed: usize = if is_broken(Variant::RemoveNeededOutlier) { 1 } else { self.members_needed() };
         for at in 1..self.outliers.replicas.len() {
             let replica: &Replica = &self.outliers.replicas[at];
             if !replica.is_outlier(self.outliers.clock)
@@ -281,7 +281,7 @@ impl Primary {
                 let members: Index = self.outliers.held_by_members();
                 let replica: &mut Replica = &mut self.outliers.replicas[at];
                 (replica.is_member, replica.is_removed) = (false, true);
-                if !ExtraVariant::KeepUselessRemoval.is_enabled() {
+                if !is_broken(Variant::KeepUselessRemoval) {
                     let stall: Option<Duration> = replica.gauge.stall(self.outliers.clock);
                     let latency: Duration = stall.unwrap_or(replica.gauge.recent_latency());
                     let (backup, is_stall) = (replica.identity.clone(), stall.is_some());

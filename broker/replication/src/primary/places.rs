@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use understudy_record::ReplicaName;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 
 use super::Primary;
 
@@ -25,7 +25,7 @@ impl Primary {
     /// Whether the loss of one node or zone would leave a copy only if this backup is in the set.
     pub(super) fn is_last_elsewhere(&self, backup: &ReplicaName) -> bool {
         let others = self.in_force().iter().filter(|it| it.name != *backup && !self.lost.contains_key(*it));
-        !ExtraVariant::RemoveLastElsewhere.is_enabled() && is_apart(&self.places, backup, others.map(|it| &it.name))
+        !is_broken(Variant::RemoveLastElsewhere) && is_apart(&self.places, backup, others.map(|it| &it.name))
     }
 }
 

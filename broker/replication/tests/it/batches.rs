@@ -1,4 +1,4 @@
-//! A backup fetches many small queues in one request, once every primary of the cluster can answer it.
+//! A backup fetches many small queues in one request.
 
 use std::collections::VecDeque;
 
@@ -16,7 +16,6 @@ const SYNC_POINT: Position = Position { epoch: EPOCH, index: Index(1_000_000) };
 
 struct CatchUp {
     backup: Backup,
-    version: ClusterVersion,
     /// Requests that have not been answered.
     requests: VecDeque<Vec<QueueId>>,
     is_complete: bool,
@@ -24,12 +23,12 @@ struct CatchUp {
 
 impl CatchUp {
     /// `queues` gives each queue's number of messages and bytes.
-    fn begin(version: u32, queues: impl IntoIterator<Item = (u64, u64)>) -> Self {
+    fn begin(queues: impl IntoIterator<Item = (u64, u64)>) -> Self {
         let config =
             BackupConfig { knows: VersionRange::OWN, me: id(2, 2), replicated_only: false, backup_timeout: at(2000) };
         let log = RecoveredLog { known_epoch: EPOCH, ..empty_log() };
-        let (backup, version) = (Backup::new(at(0), config, log), ClusterVersion(version));
-        let mut catch_up = Self { backup, version, requests: VecDeque::new(), is_complete: false };
+        let backup = Backup::new(at(0), config, log);
+        let mut catch_up = Self { backup, requests: VecDeque::new(), is_complete: false };
         catch_up.connect(Resume::Base);
         let epochs = vec![Position::new(EPOCH, Index(1))];
         let start = BasePiece::Start { sync_point: SYNC_POINT, epochs, in_sync: vec![] };
@@ -42,7 +41,7 @@ impl CatchUp {
     }
 
     fn connect(&mut self, resume: Resume) {
-        let welcome = Welcome { epoch: EPOCH, primary: id(1, 1), version: self.version, resume };
+        let welcome = Welcome { epoch: EPOCH, primary: id(1, 1), version: ClusterVersion::OLDEST, resume };
         self.backup.handle_connected(at(1));
         self.step(|backup, out| backup.handle_welcome(at(1), welcome, out).unwrap());
     }
@@ -52,8 +51,7 @@ impl CatchUp {
         step(&mut self.backup, &mut out);
         for output in out {
             match output {
-                BackupOutput::Fetch { queue, .. } => self.requests.push_back(vec![queue]),
-                BackupOutput::FetchBatch { queues, .. } => {
+                BackupOutput::Fetch { queues, .. } => {
                     self.requests.push_back(queues.into_iter().map(|(queue, _)| queue).collect());
                 }
                 BackupOutput::CompleteBase(_) => self.is_complete = true,
@@ -85,26 +83,19 @@ impl CatchUp {
 
 #[test]
 fn a_hundred_thousand_small_queues_take_two_hundred_requests() {
-    let sizes = CatchUp::begin(4, std::iter::repeat_n((1, 4), 100_000)).finish();
+    let sizes = CatchUp::begin(std::iter::repeat_n((1, 4), 100_000)).finish();
     assert_eq!((sizes.len(), sizes.iter().sum::<usize>()), (196, 100_000));
 }
 
 #[test]
-fn a_request_is_limited_by_queues_messages_and_bytes() {
-    assert_eq!(CatchUp::begin(4, [(0, 0); 600]).finish(), [512, 88]);
-    assert_eq!(CatchUp::begin(4, [(200, 200); 5]).finish(), [2, 2, 1]);
-    assert_eq!(CatchUp::begin(4, [(1, 200 << 10); 5]).finish(), [2, 2, 1]);
-    assert_eq!(CatchUp::begin(4, [(1, 1), (1, 1), (9_000, 1 << 30), (1, 1), (1, 1)]).finish(), [2, 1, 2]);
-}
-
-#[test]
-fn below_cluster_version_4_each_request_has_one_queue() {
-    assert_eq!(CatchUp::begin(3, [(1, 4); 10]).finish(), [1; 10]);
+fn large_queues_share_a_request_too() {
+    assert_eq!(CatchUp::begin([(0, 0); 600]).finish(), [512, 88]);
+    assert_eq!(CatchUp::begin([(1, 1), (9_000, 1 << 30), (1, 1)]).finish(), [3]);
 }
 
 #[test]
 fn an_interrupted_request_resumes_with_its_unfinished_queues() {
-    let mut catch_up = CatchUp::begin(4, [(1, 4); 600]);
+    let mut catch_up = CatchUp::begin([(1, 4); 600]);
     (1..=100).for_each(|queue| catch_up.answer(QueueId(Index(queue))));
     catch_up.requests.clear();
     catch_up.step(|backup, out| backup.handle_disconnected(at(3), true, out));

@@ -313,12 +313,13 @@ impl World {
                 }),
                 BackupOutput::Acknowledge(ack) => self.send_to_primary(BackupMessage::Acknowledge(ack)),
                 BackupOutput::CaughtUp(floor) => self.send_to_primary(BackupMessage::CaughtUp(floor)),
-                BackupOutput::Fetch { epoch, sync_id, queue, from } => {
+                BackupOutput::Fetch { epoch, sync_id, queues } => {
                     assert_eq!(epoch, EPOCH);
-                    self.sum.resumed += usize::from(from != BacklogCursor::START);
-                    self.link.as_mut().expect("it is connected").fetches.push(Fetch { sync_id, queue, from });
+                    for (queue, from) in queues {
+                        self.sum.resumed += usize::from(from != BacklogCursor::START);
+                        self.link.as_mut().expect("it is connected").fetches.push(Fetch { sync_id, queue, from });
+                    }
                 }
-                BackupOutput::FetchBatch { .. } => unreachable!("batches need cluster version 4"),
                 BackupOutput::Close(_) => self.link = None,
                 BackupOutput::Recover => {
                     self.sum.recovered += 1;

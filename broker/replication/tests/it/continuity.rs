@@ -1,7 +1,6 @@
 //! Rule 9: how a primary treats a backup whose log is foreign, rolled back, or ahead of its own.
 
 use understudy_election::Continuity;
-use understudy_record::version::{ClusterVersion, VersionRange};
 use understudy_record::{Epoch, Index, LogId, Position};
 use understudy_replication::{Hello, History, OwnLog, Primary, PrimaryMessage, PrimaryOutput, StreamId};
 
@@ -45,12 +44,6 @@ fn the_log_id_is_checked_before_the_epoch() {
     for history in [log_to(5).with_log_id(Some(OURS)), log_to(5), History::default().with_log_id(Some(LogId(2)))] {
         assert_eq!(kinds(&answer(1, &hello(2, 2, history))), ["log id", "welcome"]);
     }
-}
-
-#[test]
-fn a_build_without_cluster_version_4_is_not_sent_the_log_id() {
-    let knows = VersionRange { oldest: ClusterVersion(1), newest: ClusterVersion(3) };
-    assert_eq!(kinds(&answer(1, &Hello { knows, ..hello(2, 2, log_to(5)) })), ["welcome"]);
 }
 
 #[test]

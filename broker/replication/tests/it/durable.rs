@@ -45,7 +45,7 @@ fn follow(backup: &mut Backup, epoch: u64, after: u64) -> Session {
     let mut out = Vec::new();
     backup.handle_connected(NOW);
     let resume = Resume::After(Index(after));
-    let welcome = Welcome { epoch: Epoch(epoch), primary: id(1), version: ClusterVersion::FIRST, resume };
+    let welcome = Welcome { epoch: Epoch(epoch), primary: id(1), version: ClusterVersion::OLDEST, resume };
     backup.handle_welcome(NOW, welcome, &mut out).unwrap();
     let barrier = out.iter().find_map(|output| match output {
         BackupOutput::Barrier(session) => Some(*session),
@@ -90,6 +90,6 @@ fn truncated_records_no_longer_count_as_durable() {
     assert_eq!(backup.durable(), Index(12), "the journal meant what was there before the cut");
     backup.handle_durable(session, Index(18), &mut out);
     assert_eq!(backup.durable(), Index(18));
-    let log = backup.handle_elected(Epoch(3), ClusterVersion::FIRST, &mut out).unwrap();
+    let log = backup.handle_elected(Epoch(3), ClusterVersion::OLDEST, &mut out).unwrap();
     assert_eq!((log.durable, log.history.position_at(log.durable)), (Index(18), Position::new(Epoch(2), Index(18))));
 }

@@ -30,7 +30,7 @@ pub(crate) fn config(replicated_only: bool) -> PrimaryConfig {
         automatic_promotion: true,
         resume_records: 50,
         knows: VersionRange::OWN,
-        version: ClusterVersion::FIRST,
+        version: ClusterVersion::OLDEST,
         max_catch_ups: 1,
     }
 }
@@ -38,7 +38,7 @@ pub(crate) fn config(replicated_only: bool) -> PrimaryConfig {
 /// The log of a new store.
 pub(crate) fn empty_log() -> RecoveredLog {
     RecoveredLog {
-        cluster_version: ClusterVersion::FIRST,
+        cluster_version: ClusterVersion::OLDEST,
         known_epoch: Epoch(0),
         history: History::default(),
         first: Index(1),

@@ -124,7 +124,7 @@ fn a_backup_acknowledges_a_receipt_only_on_request_and_once_its_epoch_is_stored(
             b.enable_confirms_from_memory();
         }
         b.handle_connected(at(1));
-        let (primary, version, resume) = (id(1, 1), ClusterVersion::FIRST, Resume::After(Index(0)));
+        let (primary, version, resume) = (id(1, 1), ClusterVersion::OLDEST, Resume::After(Index(0)));
         b.handle_welcome(at(2), Welcome { epoch: Epoch(1), primary, version, resume }, &mut out).unwrap();
         let Some(BackupOutput::Barrier(session)) = out.pop() else { panic!("{out:?}") };
         let receipts = |b: &mut Backup, index| {

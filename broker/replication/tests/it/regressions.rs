@@ -16,7 +16,7 @@ fn backup_config(replicated_only: bool) -> BackupConfig {
     BackupConfig { me: id(2, 2), replicated_only, backup_timeout: at(2000), knows: VersionRange::OWN }
 }
 fn welcome(resume: Resume) -> Welcome {
-    Welcome { epoch: Epoch(1), primary: id(1, 1), version: ClusterVersion::FIRST, resume }
+    Welcome { epoch: Epoch(1), primary: id(1, 1), version: ClusterVersion::OLDEST, resume }
 }
 
 #[test]

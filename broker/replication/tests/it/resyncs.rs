@@ -258,7 +258,7 @@ fn backup() -> Backup {
 }
 
 fn welcome(epoch: u64, resume: Resume) -> Welcome {
-    Welcome { epoch: Epoch(epoch), primary: id(1, epoch), version: ClusterVersion::FIRST, resume }
+    Welcome { epoch: Epoch(epoch), primary: id(1, epoch), version: ClusterVersion::OLDEST, resume }
 }
 
 /// Starts a snapshot, up to the request for its only queue.
@@ -289,10 +289,10 @@ fn chunk(from: BacklogCursor, next: u64, done: bool) -> Backlog {
 
 fn fetches(out: &[BackupOutput]) -> Vec<BacklogCursor> {
     let fetch = |output: &BackupOutput| match output {
-        BackupOutput::Fetch { from, .. } => Some(*from),
-        _ => None,
+        BackupOutput::Fetch { queues, .. } => queues.iter().map(|(_, from)| *from).collect(),
+        _ => Vec::new(),
     };
-    out.iter().filter_map(fetch).collect()
+    out.iter().flat_map(fetch).collect()
 }
 
 fn count(out: &[BackupOutput], which: fn(&BackupOutput) -> bool) -> usize {

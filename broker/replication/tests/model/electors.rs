@@ -34,7 +34,7 @@ impl Step<'_> {
                 let in_sync = stay.cloned().chain([chosen.member(names_processes)]).collect();
                 let epoch = Epoch(lease.epoch().0 + 1);
                 let parts = LeaseParts {
-                    cluster_version: understudy_record::version::ClusterVersion::FIRST,
+                    cluster_version: understudy_record::version::ClusterVersion::OLDEST,
                     holder: Some(chosen),
                     epoch,
                     given: None,

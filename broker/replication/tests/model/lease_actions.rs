@@ -121,7 +121,7 @@ impl Step<'_> {
             return false;
         }
         let mut out = Vec::new();
-        let Ok(log) = backup.handle_elected(lease.epoch(), ClusterVersion::FIRST, &mut out) else {
+        let Ok(log) = backup.handle_elected(lease.epoch(), ClusterVersion::OLDEST, &mut out) else {
             return false;
         };
         self.execute_backup(number, out);

@@ -49,7 +49,7 @@ impl Request {
     pub(crate) fn forget_given(&mut self) {
         let LeaseRequest::Swap { lease, .. } = &mut self.request else { return };
         let parts = LeaseParts {
-            cluster_version: ClusterVersion::FIRST,
+            cluster_version: ClusterVersion::OLDEST,
             holder: lease.holder().cloned(),
             epoch: lease.epoch(),
             given: None,
@@ -145,7 +145,7 @@ pub(crate) fn report(replica: &Replica) -> Option<Report> {
     };
     let recorded = replica.received().iter().rev().find_map(understudy_record::Frame::in_sync_set);
     Some(Report {
-        cluster_version: ClusterVersion::FIRST,
+        cluster_version: ClusterVersion::OLDEST,
         knows: VersionRange::OWN,
         identity: replica.identity(),
         known_epoch,

@@ -151,7 +151,7 @@ impl Replica {
     /// Becomes a backup with the log on disk: at startup, and after a demotion.
     pub(crate) fn start(&mut self, in_memory: bool) {
         let log = RecoveredLog {
-            cluster_version: ClusterVersion::FIRST,
+            cluster_version: ClusterVersion::OLDEST,
             known_epoch: self.disk.epoch,
             history: self.disk.history(),
             first: Index(1),
@@ -174,7 +174,7 @@ impl Replica {
         let config = PrimaryConfig {
             max_catch_ups: 1,
             knows: VersionRange::OWN,
-            version: ClusterVersion::FIRST,
+            version: ClusterVersion::OLDEST,
             me: self.identity(),
             min_in_sync: 1,
             replicated_only: in_memory,

@@ -3,7 +3,7 @@
 
 use understudy_protocol::stream::offset_of_index;
 use understudy_protocol::{DeliveryId, MethodId, Relocation, ReplyCode};
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, QueueId, ShortStr};
 
 use super::Session;
@@ -37,7 +37,7 @@ impl Session {
     fn rename_deliveries(&mut self) {
         let order = |id: &DeliveryId| (id.queue, id.index, id.requeues);
         let mut listed = std::mem::take(&mut self.relocated);
-        if ExtraVariant::ClaimSourceIds.is_enabled() {
+        if is_broken(Variant::ClaimSourceIds) {
             return;
         }
         listed.sort_unstable_by_key(|(from, _)| order(from));

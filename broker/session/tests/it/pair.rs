@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use understudy_core::{
-    AdminCommand, CloseOutcome, Command, ConnectionId, ConnectionInfo, Core, Outputs, SESSIONS_SINCE, Time,
-};
+use understudy_core::{AdminCommand, CloseOutcome, Command, ConnectionId, ConnectionInfo, Core, Outputs, Time};
 use understudy_node::wire;
 use understudy_protocol::extension::{Answer, EXTENSIONS_CAPABILITY};
 use understudy_protocol::{
@@ -149,13 +147,11 @@ impl Pair {
 
     /// A new primary with another store takes over the log. It may have lost committed records before `trusted_from`.
     pub(crate) fn fail_over(&mut self, trusted_from: Index) {
-        let version = self.core.cluster_version().max(SESSIONS_SINCE);
         (self.core, self.replica, self.out) = (Core::new(self.log.len() as u64), Core::new(0), Outputs::default());
         for (index, record) in (1..).map(Index).zip(&self.log) {
             let record = record.for_followers().unwrap_or_else(|| record.clone());
             [&mut self.core, &mut self.replica].into_iter().for_each(|core| core.apply(index, &record).unwrap());
         }
-        self.core.set_cluster_version(version);
         self.core.set_time(self.time());
         self.core.trust_delivery_marks_from(trusted_from);
         let store = StoreId(if self.has_cloned_stores { 0 } else { self.log.len() as u128 });

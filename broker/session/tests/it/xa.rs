@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use expect_test::expect;
-use understudy_core::{AdminCommand, BRANCHES_SINCE};
+use understudy_core::AdminCommand;
 use understudy_protocol::extension::Extension;
 use understudy_protocol::xa::XaRequest::{self, Abort, Commit, CommitOnePhase, Forget, Prepare, Rollback};
 use understudy_protocol::xa::Xid;
@@ -39,7 +39,6 @@ fn recover() -> Request {
 /// Client 0 starts branch 1, which takes `a` from `in` and sends `b` to `out`. Faults wait until then, to save time.
 fn start_transfer(pair: &mut Pair) {
     let faults = std::mem::take(&mut pair.faults);
-    pair.core.set_cluster_version(BRANCHES_SINCE);
     let letters = FieldTable::new().with("x-dead-letter-exchange", "").with("x-dead-letter-routing-key", "out");
     pair.say(0, 1, [declare_with("in", letters), declare("out"), publish("in", "a")]);
     let work = [call(tx::Select {}), start(1), get("in", false), ack(1, false), publish("out", "b")];
@@ -157,7 +156,12 @@ fn a_heuristic_decision_is_forgotten_once() {
         let prepared = pair.say(0, 1, [xa(Prepare), xa(Forget(xid(1)))]);
         // Nothing would repeat the administrator's command.
         let faults = std::mem::take(&mut pair.faults);
-        pair.administer(AdminCommand::resolve_branch(short("/"), short("app"), &xid(1), Some(Decision::Rollback)));
+        pair.administer(AdminCommand::ResolveBranch {
+            vhost: short("/"),
+            user: short("app"),
+            xid: xid(1),
+            decision: Some(Decision::Rollback),
+        });
         pair.faults = faults;
         vec![prepared, pair.say(0, 1, [xa(Commit(xid(1))), xa(Forget(xid(1))), recover()])]
     };

@@ -10,8 +10,8 @@ mod worker;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::sync::oneshot::{self, error::TryRecvError};
-use understudy_core::AdminRequest;
-use understudy_node::{AdminOutcomes, ControlRequest};
+use understudy_core::AdminCommand;
+use understudy_node::{AdminOutcomes, ControlEvent};
 use understudy_record::ShortStr;
 use understudy_record::branch::Xid;
 
@@ -103,9 +103,9 @@ impl BranchWorkload {
             && let Some((xid, decision)) = cx.ledger.choose_heuristic(&mut cx.rng)
         {
             let (vhost, user, decision) = (cx.vhost(), ShortStr::EMPTY, Some(decision));
-            let request = AdminRequest::ResolveBranch { vhost, user, xid: xid.clone(), decision };
+            let request = AdminCommand::ResolveBranch { vhost, user, xid: xid.clone(), decision };
             let (reply, answer) = oneshot::channel();
-            sets[set].control(primary, ControlRequest::Administer(vec![request], reply).into());
+            sets[set].control(primary, ControlEvent::Administer(vec![request], reply));
             self.resolution = Some((xid, answer));
         }
         Ok(())

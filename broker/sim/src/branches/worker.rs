@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rand::Rng;
-use understudy_core::{BRANCHES_SINCE, DEFAULT_VHOST};
+use understudy_core::DEFAULT_VHOST;
 use understudy_protocol::extension::{Answer, Extension};
 use understudy_protocol::xa::{XaAnswer, XaCode, XaRequest};
 use understudy_protocol::{BasicProperties, Delivery, DeliveryTag, FieldTable, Method, Publish, basic, queue, tx};
@@ -61,7 +61,6 @@ impl Application for Worker {
     type Ledger = Ledger;
 
     const NAME: &'static str = "XA";
-    const CLUSTER_VERSION: u32 = BRANCHES_SINCE;
     const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 
     fn declare(cx: &mut Context) {

@@ -29,8 +29,6 @@ pub(crate) trait Application: Sized {
     type Ledger;
 
     const NAME: &'static str;
-    /// It connects only from this version on.
-    const CLUSTER_VERSION: u32;
     const SESSION_TIMEOUT: Duration;
 
     /// Precedes the first start on each connection or session.
@@ -169,9 +167,8 @@ impl<A: Application> Client<A> {
 
     fn connect(&mut self, sets: &[World], cx: &mut Context<A>) {
         let set = cx.rng.random_range(0..sets.len());
-        let is_supported = primary_core(&sets[set]).is_some_and(|core| core.cluster_version() >= A::CLUSTER_VERSION);
         let is_finished = cx.phase >= Phase::Checked && !A::connects_after_checks(self.role);
-        if !is_supported || is_finished || cx.now < self.away_until {
+        if primary_core(&sets[set]).is_none() || is_finished || cx.now < self.away_until {
             return;
         }
         if !self.has_connected {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use understudy_core::Core;
 use understudy_protocol::Properties;
-use understudy_record::version::ClusterVersion;
 use understudy_record::{Epoch, Frame, Message, Position, QueueId, Record, ShortStr, VhostRole};
 
 use crate::ledger::MessageId;
@@ -45,8 +44,7 @@ impl Origin {
 
 impl Reference {
     pub(crate) fn new() -> Self {
-        let mut core = Core::new(0);
-        core.set_cluster_version(ClusterVersion::NEWEST.0);
+        let core = Core::new(0);
         Self { core, waiting: BTreeMap::new(), parents: BTreeMap::new(), ends: BTreeMap::new() }
     }
 

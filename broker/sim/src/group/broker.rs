@@ -216,7 +216,7 @@ impl Broker {
             let _lock = self.catalog.lock().await;
             self.until(|| self.has_view()).await?;
             self.run(Vec::new()).await?;
-            let (mut receipt, mut refusals) = (Receipt::new(Some(request.directions.clone())), Vec::new());
+            let (mut receipt, mut refusals) = (Receipt::new(request.directions.clone()), Vec::new());
             let own = loop {
                 let Snapshot { local, configuration, .. } =
                     self.ask(|reply| Operation::Read(Some(catalog.clone()), reply)).await?;

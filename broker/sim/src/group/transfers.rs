@@ -1,7 +1,7 @@
 //! Stands in for the task of each broker process that carries a move to its target. Requests and answers are delayed or lost,
 //! and a request that has timed out may still arrive, at a current or a deposed primary.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rand::Rng;
@@ -27,8 +27,6 @@ pub(super) struct Transfers {
     /// When each request arrives, and at which set.
     under_way: Vec<(Duration, usize, TransferRequest, AdminReply<()>)>,
     deadlines: Deadlines,
-    /// The sets that have offered to share bodies. One that has lost its data since may fail an attempt.
-    sharing: BTreeSet<usize>,
 }
 
 enum Task {
@@ -62,10 +60,6 @@ impl Transfers {
             }
         }
         for (number, set) in sets.iter_mut().enumerate() {
-            let mut processes = set.machines.iter().flat_map(|machine| &machine.process);
-            if processes.any(|process| process.node.core().shares_moved_bodies()) {
-                self.sharing.insert(number);
-            }
             for (machine, key) in primaries(set) {
                 if !set.machines[machine].is_frozen(now) {
                     let task = self.tasks.remove(&(number, key)).unwrap_or(Task::Waiting(now));
@@ -102,8 +96,7 @@ impl Transfers {
                         self.deadlines.note_source(outgoing.ticket.generation, process.node.core());
                     }
                     let ticket: TransferTicket = outgoing.ticket;
-                    let reader =
-                        TransferReader::new(outgoing, name(SETS[number])).sharing_bodies(self.sharing.contains(&to));
+                    let reader = TransferReader::new(outgoing, name(SETS[number]));
                     self.send(Box::new(Sending { reader, ticket, to, outcome, request: None }), set, machine, rng)
                 }
                 _ => Task::Waiting(now + Duration::from_millis(rng.random_range(10..60))),

@@ -11,8 +11,8 @@ mod worker;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::sync::oneshot;
-use understudy_core::AdminRequest;
-use understudy_node::ControlRequest;
+use understudy_core::AdminCommand;
+use understudy_node::ControlEvent;
 use understudy_record::{Index, ShortStr};
 
 use self::ledger::Ledger;
@@ -93,8 +93,8 @@ impl OrderingWorkload {
             && let Some(primary) = sets[set].primary()
         {
             let messages: Vec<Index> = self.watches[set].choose_retries(queue, &mut cx.ledger);
-            let request = AdminRequest::RetryNow { vhost: cx.vhost(), queue: queue.short(), messages };
-            sets[set].control(primary, ControlRequest::Administer(vec![request], oneshot::channel().0).into());
+            let request = AdminCommand::RetryNow { vhost: cx.vhost(), queue: queue.short(), messages };
+            sets[set].control(primary, ControlEvent::Administer(vec![request], oneshot::channel().0));
         }
     }
 }

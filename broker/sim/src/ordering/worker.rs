@@ -46,7 +46,6 @@ impl Application for Worker {
     type Ledger = Ledger;
 
     const NAME: &'static str = "ordering";
-    const CLUSTER_VERSION: u32 = 6;
     const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 
     fn declare(cx: &mut Context) {

@@ -82,11 +82,7 @@ impl World {
                 ToPrimary::Acknowledge(ack, _) => ObserverEvent::Acknowledge(ack),
                 ToPrimary::CaughtUp(floor) => ObserverEvent::CaughtUp(floor),
                 ToPrimary::Leaving(reason, _) => ObserverEvent::Leaving(reason),
-                ToPrimary::Fetch { epoch, sync_id, queue, from } => {
-                    self.fetch_from_source(link, BacklogRequest { epoch, sync_id, queue, from });
-                    continue;
-                }
-                ToPrimary::FetchBatch { epoch, sync_id, queues } => {
+                ToPrimary::Fetch { epoch, sync_id, queues } => {
                     for (queue, from) in queues {
                         self.fetch_from_source(link, BacklogRequest { epoch, sync_id, queue, from });
                     }

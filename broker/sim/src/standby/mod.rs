@@ -20,7 +20,6 @@ use rand::Rng;
 use understudy_core::{QueueFilter, Time};
 use understudy_journal::sim::SimStorage;
 use understudy_node::{Event, JournalCommand, JournalEvent, Throttles};
-use understudy_record::version::VersionRange;
 use understudy_record::{Frame, FrameKind, Index, StoreId};
 
 use self::link::Link;
@@ -56,7 +55,7 @@ pub(crate) struct Standby {
 impl Standby {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
-            machine: Machine::new("orders-1", VersionRange::OWN),
+            machine: Machine::new("orders-1"),
             seed,
             filter: chosen::filter_of(seed),
             starts: 0,

@@ -53,7 +53,7 @@ impl World {
     fn request_seal(&mut self, sealed: bool) -> Answer {
         let (reply, answer) = oneshot::channel();
         if let Some(primary) = self.primary() {
-            self.control(primary, ControlEvent::Seal(sealed, reply));
+            self.control(primary, ControlEvent::Seal(sealed, None, reply));
         }
         answer
     }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use understudy_core::STREAMS_SINCE;
 use understudy_protocol::{FieldTable, queue};
 use understudy_session::SessionEvent;
 
@@ -36,7 +35,6 @@ impl Application for StreamApplication {
     type Ledger = Ledger;
 
     const NAME: &'static str = "stream";
-    const CLUSTER_VERSION: u32 = STREAMS_SINCE;
     const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 
     fn declare(cx: &mut Context) {

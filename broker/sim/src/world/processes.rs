@@ -125,7 +125,7 @@ impl World {
                 self.turn(place, |_| {})
             }
             ForProcess::Look => {
-                self.backup_looks(place);
+                self.backup_looks(place)?;
                 self.schedule.after(BACKUP_LOOKS, Happening::To(place, ForProcess::Look));
                 Ok(())
             }

@@ -12,7 +12,6 @@ use understudy_protocol::discovery::SESSIONS_CAPABILITY;
 use understudy_protocol::extension::PROXIES_CAPABILITY;
 use understudy_protocol::pull::offer_receipts;
 use understudy_record::ShortStr;
-use understudy_record::version::ClusterVersion;
 
 use super::Connection;
 use crate::amqp::excuse::Excuse;
@@ -25,9 +24,6 @@ use crate::links::{LocalBroker, Socket};
 
 /// The pipe's capacity in each direction, similar to a socket buffer.
 pub(in crate::amqp) const PIPE_BYTES: usize = 256 << 10;
-
-/// From this version on, every primary that a session may resume on answers its routes.
-const ROUTES_SINCE: ClusterVersion = ClusterVersion(6);
 
 impl LocalBroker for Amqp {
     fn connect_link(self: Arc<Self>) -> DuplexStream {
@@ -86,11 +82,7 @@ impl Connection {
 
     /// The prefixes of the proxies' names, if this is a new session that has to ask for routes.
     pub(super) async fn proxy_prefixes(&mut self, vhost: &ShortStr) -> Option<Vec<ShortStr>> {
-        let version: ClusterVersion = self.amqp.core.shared().status.borrow().cluster_version;
-        if !(self.protocol.client_capability(PROXIES_CAPABILITY)
-            && version >= ROUTES_SINCE
-            && self.has_proxies(vhost).await)
-        {
+        if !(self.protocol.client_capability(PROXIES_CAPABILITY) && self.has_proxies(vhost).await) {
             return None;
         }
         let vhost: ShortStr = vhost.clone();

@@ -100,7 +100,6 @@ impl Request {
             is_everywhere &= !adds;
             match in_time(deadline, self.ask_first_set(step)).await {
                 Ok(Some(why)) if adds => refusal = Some(why.trim_start_matches("PRECONDITION_FAILED - ").to_owned()),
-                // A first set that runs 0.1.1 refuses a claim, and deletes nothing.
                 Ok(_) if claims => is_claimed = true,
                 Ok(_) => {
                     (is_everywhere, is_claimed) = (true, is_claimed || adds);

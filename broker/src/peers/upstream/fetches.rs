@@ -9,16 +9,16 @@ use futures::{Stream, TryStreamExt};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::Request;
+use tonic::transport::Channel;
 use understudy_node::UpstreamEvent;
 use understudy_proto as wire;
 use understudy_proto::backlog_runs_client::BacklogRunsClient;
 use understudy_proto::backlog_runs_server::BacklogRuns;
-use understudy_proto::backlogs_client::BacklogsClient;
-use understudy_proto::replica_client::ReplicaClient;
 use understudy_record::{BacklogCursor, Index, QueueId};
 use understudy_replication::Backlog;
 
 use super::{BacklogSources, DIAL_TIMEOUT, Fetch, Route, UpstreamShared, no_answer};
+use crate::peers::donors::Donors;
 use crate::peers::{MAX_MESSAGE_BYTES, backlog_runs, convert};
 
 /// Backlog fetches pause while this many bytes wait for the disk, so that a catch-up does not fill memory. The limit is
@@ -33,7 +33,7 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 type Passed = (oneshot::Receiver<()>, Option<BacklogCursor>);
 
 impl BacklogSources {
-    /// `None` if the call fails, as it does on a primary of an earlier release.
+    /// `None` if the call fails.
     pub(super) async fn repeated_bytes(&self) -> Option<u64> {
         let mut client = BacklogRunsClient::new(self.primary.clone());
         Some(client.measure(wire::MeasureBacklogsRequest {}).await.ok()?.into_inner().repeated_bytes)
@@ -41,108 +41,60 @@ impl BacklogSources {
 }
 
 impl UpstreamShared {
-    /// Fetches one queue's backlog. An error closes the connection, and the catch-up resumes on the next one.
+    /// Fetches the queues' backlogs. An error closes the connection, and the catch-up resumes on the next one.
     pub(super) async fn fetch(
-        self: Arc<Self>,
-        fetch: Fetch,
-        sources: Arc<BacklogSources>,
-        queue: QueueId,
-        from: BacklogCursor,
-    ) {
-        if let Err(reason) = self.fetch_all(fetch, &sources, queue, from).await {
-            let reason = format!("queue {queue} cannot be fetched: {reason}");
-            self.send_event(fetch.link, UpstreamEvent::Closed { reset: true, reason }).await;
-        }
-    }
-
-    /// Like [`Self::fetch`], for several queues.
-    pub(super) async fn fetch_batch(
         self: Arc<Self>,
         fetch: Fetch,
         sources: Arc<BacklogSources>,
         queues: Vec<(QueueId, BacklogCursor)>,
     ) {
-        let count = queues.len();
-        if let Err(reason) = self.fetch_whole_batch(fetch, &sources, queues).await {
-            let reason = format!("{count} queues cannot be fetched: {reason}");
+        let primary: Channel = sources.primary.clone();
+        let outcome: Result<(), String> = match &sources.donors {
+            Some(donors) => self.fetch_from_donors(fetch, donors, primary, queues).await,
+            None => self.fetch_from_primary(fetch, primary, queues).await,
+        };
+        if let Err(reason) = outcome {
+            let reason = format!("the queues' messages cannot be fetched: {reason}");
             self.send_event(fetch.link, UpstreamEvent::Closed { reset: true, reason }).await;
         }
     }
 
-    async fn fetch_all(
+    async fn fetch_from_primary(
         &self,
         fetch: Fetch,
-        sources: &BacklogSources,
-        queue: QueueId,
-        mut from: BacklogCursor,
+        primary: Channel,
+        queues: Vec<(QueueId, BacklogCursor)>,
     ) -> Result<(), String> {
-        if sources.donors.is_none() && matches!(self.route, Route::Observer(..)) {
-            return self.fetch_whole_batch(fetch, sources, vec![(queue, from)]).await;
+        let (request, cursors) = (self.batch_request(fetch, &queues), queues.into_iter().collect());
+        let refused = |status: tonic::Status| status.message().to_owned();
+        if let Route::Observer(_, service) = &self.route {
+            let runs = BacklogRuns::fetch(service, Request::new(request)).await.map_err(refused)?;
+            return self.pass_runs(fetch, runs.into_inner(), cursors).await;
         }
-        while sources.donors.is_some() {
-            let chunk = match self.request_chunks(fetch, sources, &[(queue, from)]).await {
-                Ok(chunks) => chunks.into_iter().next().ok_or("the response contains no queue")?,
-                Err(status) if status.code() == tonic::Code::Unimplemented => break,
-                Err(status) => return Err(status.message().to_owned()),
-            };
-            let (is_taken, next) = self.pass_chunk(fetch, queue, from, chunk).await?;
-            let (Ok(()), Some(next)) = (is_taken.await, next) else { return Ok(()) };
-            from = next;
-            self.queued.below(QUEUED_BYTES).await;
-        }
-        let Fetch { epoch, sync_id, .. } = fetch;
-        let mut client = ReplicaClient::new(sources.primary.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        let request = wire::FetchQueueRequest {
-            epoch: epoch.0,
-            sync_id: sync_id.0,
-            queue: queue.0.0,
-            follower: Some(wire::wire_identity(&self.me)),
-            from: Some(convert::cursor_to_wire(from)),
-        };
+        let mut client = BacklogRunsClient::new(primary).max_decoding_message_size(MAX_MESSAGE_BYTES);
         // The first call opens the connection. The primary responds before it reads any chunk, so this is quick.
-        let opened = timeout(DIAL_TIMEOUT, client.fetch_queue(request)).await;
-        let opened = opened.map_err(|_| no_answer(DIAL_TIMEOUT))?;
-        let mut chunks = opened.map_err(|status| status.message().to_owned())?.into_inner();
-        loop {
-            let chunk = chunks.message().await.map_err(|status| status.message().to_owned())?;
-            let chunk = chunk.ok_or("the primary closed the stream before the last chunk")?;
-            let (is_taken, next) = self.pass_chunk(fetch, queue, from, chunk).await?;
-            // Stop if the queue is done, or if the receiver has abandoned this connection.
-            let (Ok(()), Some(next)) = (is_taken.await, next) else { return Ok(()) };
-            from = next;
-            self.queued.below(QUEUED_BYTES).await;
-        }
+        let opened = timeout(DIAL_TIMEOUT, client.fetch(request)).await.map_err(|_| no_answer(DIAL_TIMEOUT))?;
+        self.pass_runs(fetch, opened.map_err(refused)?.into_inner(), cursors).await
     }
 
-    async fn fetch_whole_batch(
+    async fn fetch_from_donors(
         &self,
         fetch: Fetch,
-        sources: &BacklogSources,
+        donors: &Donors,
+        primary: Channel,
         mut queues: Vec<(QueueId, BacklogCursor)>,
     ) -> Result<(), String> {
-        if let (Route::Observer(_, service), None) = (&self.route, &sources.donors) {
-            let runs = BacklogRuns::fetch(service, Request::new(self.batch_request(fetch, &queues))).await;
-            let runs = runs.map_err(|status| status.message().to_owned())?;
-            return self.pass_runs(fetch, runs.into_inner(), queues.into_iter().collect()).await;
-        }
-        if sources.donors.is_none() {
-            let mut client =
-                BacklogRunsClient::new(sources.primary.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
-            let opened = timeout(DIAL_TIMEOUT, client.fetch(self.batch_request(fetch, &queues))).await;
-            match opened.map_err(|_| no_answer(DIAL_TIMEOUT))? {
-                Ok(runs) => return self.pass_runs(fetch, runs.into_inner(), queues.into_iter().collect()).await,
-                Err(status) if status.code() == tonic::Code::Unimplemented => {}
-                Err(status) => return Err(status.message().to_owned()),
-            }
-        }
         while !queues.is_empty() {
             self.queued.below(QUEUED_BYTES).await;
-            let chunks = self.request_chunks(fetch, sources, &queues).await;
+            // One chunk of each queue, but perhaps only of the first few.
+            let chunks = donors.fetch(&self.route, primary.clone(), self.batch_request(fetch, &queues));
+            let chunks = timeout(BATCH_TIMEOUT, chunks).await.map_err(|_| no_answer(BATCH_TIMEOUT))?;
             let chunks = chunks.map_err(|status| status.message().to_owned())?;
             let unanswered = queues.split_off(chunks.len().min(queues.len()));
             let mut last = None;
             for ((queue, from), chunk) in std::mem::replace(&mut queues, unanswered).into_iter().zip(chunks) {
-                let (is_taken, next) = self.pass_chunk(fetch, queue, from, chunk).await?;
+                self.received.backlog.inc_by(chunk.pieces.iter().map(Bytes::len).sum::<usize>() as u64);
+                let (is_taken, next) = self.pass_on(fetch, queue, from, chunk).await?;
                 queues.extend(next.map(|next| (queue, next)));
                 last = Some(is_taken);
             }
@@ -190,37 +142,6 @@ impl UpstreamShared {
             follower: Some(wire::wire_identity(&self.me)),
             queues: queues.iter().map(cursor).collect(),
         }
-    }
-
-    /// Requests one chunk of each queue. The response may cover only the first few queues.
-    async fn request_chunks(
-        &self,
-        fetch: Fetch,
-        sources: &BacklogSources,
-        queues: &[(QueueId, BacklogCursor)],
-    ) -> Result<Vec<wire::BacklogChunk>, tonic::Status> {
-        let request: wire::FetchQueuesRequest = self.batch_request(fetch, queues);
-        let chunks = async {
-            if let Some(donors) = &sources.donors {
-                return donors.fetch(&self.route, sources.primary.clone(), request).await;
-            }
-            let mut client = BacklogsClient::new(sources.primary.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
-            Ok(client.fetch_queues(request).await?.into_inner().chunks)
-        };
-        let chunks = timeout(BATCH_TIMEOUT, chunks).await;
-        chunks.map_err(|_| tonic::Status::deadline_exceeded(no_answer(BATCH_TIMEOUT)))?
-    }
-
-    /// Counts the chunk's bytes, and [passes it on](Self::pass_on).
-    async fn pass_chunk(
-        &self,
-        fetch: Fetch,
-        queue: QueueId,
-        from: BacklogCursor,
-        chunk: wire::BacklogChunk,
-    ) -> Result<Passed, String> {
-        self.received.backlog.inc_by(chunk.pieces.iter().map(Bytes::len).sum::<usize>() as u64);
-        self.pass_on(fetch, queue, from, chunk).await
     }
 
     /// Passes a chunk to the core thread.

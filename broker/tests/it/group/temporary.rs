@@ -2,14 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use futures::StreamExt;
 use serde_json::{Value, json};
 use understudy_group::SetState;
-use understudy_proto as wire;
-use understudy_proto::follower_message::Message;
-use understudy_proto::replica_client::ReplicaClient;
 use understudy_protocol::{BasicProperties, FieldTable, basic, exchange, queue};
-use understudy_record::version::ClusterVersion;
 
 use super::fragments::{addresses, drain, next, spread_group};
 use super::{GROUP, Group};
@@ -298,39 +293,6 @@ fn has_queue(set: &super::Set, name: &str) -> bool {
 #[track_caller]
 fn await_gone(group: &Group, name: &str) {
     await_true(&format!("no set has '{name}'"), || !group.sets.iter().any(|set| has_queue(set, name)));
-}
-
-/// The test plays a backup that, like 0.1.1, does not name its release. It claims the set's version, to be accepted.
-#[test]
-fn temporary_queues_are_refused_while_an_older_backup_could_become_a_primary() {
-    let mut group = spread_group(&[3, 3]);
-    let outcome = |group: &Group| client(group, 0).declare_as(exclusive("")).map(drop).map_err(|error| error.text());
-    for at in 0..2 {
-        let replaced = (group.sets[at].primary_at() + 1) % 3;
-        group.sets[at].brokers_mut()[replaced].kill();
-        let (set, name) = (&group.sets[at], group.sets[at].brokers()[replaced].settings.name.clone());
-        let follower = Some(wire::Identity { name, store: format!("{:032x}", 1), process: format!("{:016x}", 1) });
-        let hello = wire::Hello {
-            cluster: "test".to_owned(),
-            follower,
-            max_version: ClusterVersion::NEWEST.0,
-            last: Some(Default::default()),
-            first: 1,
-            ..Default::default()
-        };
-        let follow = async |channel| {
-            let hello = wire::FollowerMessage { message: Some(Message::Hello(hello)), ..Default::default() };
-            let messages = futures::stream::iter([hello]).chain(futures::stream::pending());
-            let stream = ReplicaClient::new(channel).follow(messages).await?;
-            let refusal = format!("set '{}' runs a release without temporary queues", set.name);
-            while !outcome(&group).is_err_and(|text| text.contains(&refusal)) {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-            Ok(stream.map(drop))
-        };
-        set.primary().over_grpc(follow).unwrap();
-        await_true("the declaration is accepted", || outcome(&group).is_ok());
-    }
 }
 
 #[test]

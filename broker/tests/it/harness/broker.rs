@@ -218,7 +218,8 @@ impl Broker {
     /// The body of an answer with status 200.
     pub(crate) fn http(&self, path: &str) -> Option<String> {
         let mut stream = TcpStream::connect_timeout(&loopback(self.settings.http), HTTP_TIMEOUT).ok()?;
-        stream.set_read_timeout(Some(HTTP_TIMEOUT)).ok()?;
+        // The metrics take longer the more queues there are.
+        stream.set_read_timeout(Some(if path == "/metrics" { 10 * HTTP_TIMEOUT } else { HTTP_TIMEOUT })).ok()?;
         write!(stream, "GET {path} HTTP/1.0\r\n\r\n").ok()?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer).ok()?;

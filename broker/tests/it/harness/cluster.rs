@@ -30,13 +30,18 @@ impl Cluster {
     }
 
     pub(crate) fn start_with(change: impl Fn(&mut Settings)) -> Self {
+        Self::start_only(&[0, 1, 2], change)
+    }
+
+    /// The other replicas are configured, and never run.
+    pub(crate) fn start_only(replicas: &[usize], change: impl Fn(&mut Settings)) -> Self {
         let places = Places::take(3);
         let root = tempfile::tempdir().unwrap();
         write_certificates(&root.path().join("tls"));
         let ports: [[u16; 3]; 3] = std::array::from_fn(|_| free_ports());
         let name = |at: usize| format!("test-{at}");
         let peers: Vec<_> = (0..3).map(|at| (name(at), ports[at][1])).collect();
-        let brokers = (0..3).map(|at| {
+        let brokers = replicas.iter().map(|&at| {
             let [amqp, grpc, http] = ports[at];
             let mut settings = Settings {
                 name: name(at),
@@ -82,13 +87,16 @@ impl Cluster {
     #[track_caller]
     pub(crate) fn await_all_in_sync(&self) {
         self.brokers.iter().for_each(Broker::await_ready);
-        await_some("the primary has both backups in sync", || {
-            let lease = self.lease().filter(|lease| lease.in_sync.len() == 3)?;
+        await_some("the primary has all backups in sync", || {
+            let lease = self.lease().filter(|lease| lease.in_sync.len() == self.brokers.len())?;
             let primary = self.brokers.iter().find(|broker| broker.settings.name == lease.holder)?;
             // The call starts a runtime, and the test may be running in one.
             let status = std::thread::scope(|scope| scope.spawn(|| primary.status().ok()).join()).unwrap()?;
             let in_sync = status.followers.iter().filter(|backup| backup.in_sync).count();
-            (status.epoch == lease.epoch && in_sync == 2 && self.brokers.iter().all(Broker::is_ready)).then_some(())
+            (status.epoch == lease.epoch
+                && in_sync + 1 == self.brokers.len()
+                && self.brokers.iter().all(Broker::is_ready))
+            .then_some(())
         });
     }
 

@@ -15,6 +15,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use understudy_protocol::{BasicProperties, ClientConfig, FieldTable, FieldValue, exchange, queue, tx};
+use understudy_record::version::ClusterVersion;
 
 use super::{files, patient, resumptions, small};
 use crate::harness::{Client, Cluster, Dev, Places, await_true, short, understudy};
@@ -39,12 +40,7 @@ const REQUEUED: u64 = REJECTED + 1;
 #[test]
 fn every_replica_of_a_released_store_has_all_its_contents() {
     for ((name, version), replica) in ARCHIVES.into_iter().flat_map(|it| (0..3).map(move |replica| (it, replica))) {
-        let cluster = Cluster::start_with(|settings| {
-            patient(settings);
-            if !settings.data.exists() {
-                tar(settings.data.parent().unwrap(), &["-xzf", &archive(name)]);
-            }
-        });
+        let cluster = start_on(name, &[0, 1, 2]);
         let primary = cluster.primary();
         if primary != replica {
             cluster.brokers[primary].hand_over(cluster.lease().unwrap().epoch, &cluster.name(replica)).unwrap();
@@ -52,27 +48,22 @@ fn every_replica_of_a_released_store_has_all_its_contents() {
         }
         cluster.await_all_in_sync();
 
-        check_definitions(cluster.root.path(), &cluster.understudy(&["definitions", "export"]).unwrap());
-        for vhost in [CHECKPOINTED, LOGGED] {
-            check_delivery_count(cluster.root.path().to_str().unwrap(), vhost);
-            let mut client = connect(&cluster, vhost);
-            check_messages(&mut client);
-            if version >= 4 {
-                version_4::check(&mut client);
-                version_4::check_marks(&mut client);
-            }
-            if version >= 5 {
-                version_5::check(cluster.brokers[replica].amqp(), vhost);
-            }
-            if version >= 6 {
-                version_6::check(cluster.brokers[replica].amqp(), vhost, cluster.root.path().to_str().unwrap());
-            }
-        }
+        check_contents(&cluster, version);
 
         // A full resync would hide a store that could not be read.
         let resumed: Vec<String> = cluster.brokers.iter().flat_map(resumptions).collect();
         assert!(resumed.len() >= 2 && resumed.iter().all(|how| how == "After"), "{resumed:?}");
     }
+}
+
+/// The missing replica cannot show whether it runs an older build, and the election raises the version without it.
+#[test]
+fn a_released_store_opens_with_one_replica_missing() {
+    std::thread::scope(|scope| {
+        for ((name, version), present) in ARCHIVES.into_iter().zip([[1, 2], [0, 2], [0, 1], [1, 2]]) {
+            scope.spawn(move || check_contents(&start_on(name, &present), version));
+        }
+    });
 }
 
 #[test]
@@ -97,6 +88,36 @@ fn a_released_backup_file_restores_all_its_contents() {
             if version >= 6 {
                 version_6::check(address, vhost, restored.dir());
             }
+        }
+    }
+}
+
+fn start_on(name: &str, replicas: &[usize]) -> Cluster {
+    Cluster::start_only(replicas, |settings| {
+        patient(settings);
+        if !settings.data.exists() {
+            tar(settings.data.parent().unwrap(), &["-xzf", &archive(name)]);
+        }
+    })
+}
+
+fn check_contents(cluster: &Cluster, version: u32) {
+    assert_eq!(cluster.lease().unwrap().version, u64::from(ClusterVersion::NEWEST.0));
+    let primary = cluster.brokers[cluster.primary()].amqp();
+    check_definitions(cluster.root.path(), &cluster.understudy(&["definitions", "export"]).unwrap());
+    for vhost in [CHECKPOINTED, LOGGED] {
+        check_delivery_count(cluster.root.path().to_str().unwrap(), vhost);
+        let mut client = connect(cluster, vhost);
+        check_messages(&mut client);
+        if version >= 4 {
+            version_4::check(&mut client);
+            version_4::check_marks(&mut client);
+        }
+        if version >= 5 {
+            version_5::check(primary, vhost);
+        }
+        if version >= 6 {
+            version_6::check(primary, vhost, cluster.root.path().to_str().unwrap());
         }
     }
 }

@@ -24,53 +24,20 @@ use crate::primary::connections::connection::Connection;
 use crate::primary::growth::Room;
 use crate::primary::methods::binding::{BindRequest, has_equivalent_binding};
 use crate::primary::methods::declare::{ExchangeRequest, QueueRequest};
-use crate::request::admin::AdminRequest;
 use crate::unenforced::without_effect;
 
 impl Primary {
-    pub(crate) fn administer(&mut self, request: AdminRequest, out: &mut Outputs) -> Result<(), Refusal> {
-        match request {
-            AdminRequest::Command { command } => self.run_command(command, out)?,
-            AdminRequest::PauseQueue { vhost, queue, pauses } => {
-                let vhost = self.served(self.planner().writable_vhost(&vhost)?)?;
-                self.pause_queue(vhost, &queue, pauses, out).map_err(Refusal::Refused)?;
-            }
-            AdminRequest::ResolveBranch { vhost, user, xid, decision } => {
-                self.resolve_branch(&vhost, &user, &xid, decision, out)?
-            }
-            AdminRequest::DisconnectUser { user, reason } => self.disconnect_user(&user, reason, out),
-            AdminRequest::RepairGroup(repair) => self.repair(repair, out)?,
-            AdminRequest::RemoveSpreadObject(object) => self.remove_spread_object(object, out),
-            AdminRequest::PurgeFragment(queue) => self.purge_fragment(&queue, out),
-            AdminRequest::PurgeWaiting { vhost, name, is_exchange, up_to } => {
-                let vhost = self.served(self.planner().writable_vhost(&vhost)?)?;
-                self.purge_waiting(vhost, &name, is_exchange, up_to, out);
-            }
-            AdminRequest::RetryNow { vhost, queue, messages } => {
-                let vhost = self.served(self.planner().writable_vhost(&vhost)?)?;
-                let id: Option<QueueId> = self.state.queue_named(vhost, &queue).map(|queue| queue.id);
-                id.into_iter().for_each(|id| self.retry_now(id, &messages, out));
-            }
-            AdminRequest::GiveUp { records } => self.give_up(&records, out),
-        }
-        Ok(())
-    }
-
-    fn planner(&self) -> Planner<'_> {
-        Planner { state: &self.state, cluster_version: self.cx.cluster_version }
-    }
-
-    fn run_command(&mut self, command: AdminCommand, out: &mut Outputs) -> Result<(), Refusal> {
-        let planner = self.planner();
+    pub(crate) fn administer(&mut self, command: AdminCommand, out: &mut Outputs) -> Result<(), Refusal> {
+        let planner = Planner { state: &self.state };
         match command {
             AdminCommand::DeclareExchange { vhost, name, kind, durable, auto_delete, internal, arguments } => {
-                let vhost = self.served(planner.writable_vhost(&vhost)?)?;
+                let vhost = self.served(planner.vhost_id(&vhost)?)?;
                 let exists = self.state.vhost(vhost).exchanges.contains_key(&name);
                 let request = ExchangeRequest { name, kind, durable, auto_delete, internal, arguments };
                 self.ensure_exchange(vhost, None, request, out).map_err(|failure| refusal(exists, &failure))?;
             }
             AdminCommand::DeclareQueue { vhost, name, durable, auto_delete, arguments } => {
-                let vhost = self.served(planner.writable_vhost(&vhost)?)?;
+                let vhost = self.served(planner.vhost_id(&vhost)?)?;
                 if name.is_empty() {
                     return refused("a queue needs a name");
                 }
@@ -80,7 +47,7 @@ impl Primary {
             }
             AdminCommand::Bind(BindingDefinition { vhost, source, destination, to_queue, routing_key, arguments }) => {
                 let (vhost, request) =
-                    (self.served(planner.writable_vhost(&vhost)?)?, BindRequest { source, routing_key, arguments });
+                    (self.served(planner.vhost_id(&vhost)?)?, BindRequest { source, routing_key, arguments });
                 let binding = match to_queue {
                     true => self.queue_binding(vhost, None, &destination, &request),
                     false => request.to_exchange(&self.state, vhost, destination),
@@ -98,6 +65,27 @@ impl Primary {
             AdminCommand::MoveVhost { vhost, to } => self.move_vhost(&vhost, to, out)?,
             AdminCommand::CancelMove { vhost } => self.cancel_vhost_move(&vhost, out)?,
             AdminCommand::SpreadVhost { vhost } => self.spread_vhost(&vhost, out)?,
+            AdminCommand::PauseQueue { vhost, queue, pauses } => {
+                let vhost = self.served(planner.vhost_id(&vhost)?)?;
+                self.pause_queue(vhost, &queue, pauses, out).map_err(Refusal::Refused)?;
+            }
+            AdminCommand::ResolveBranch { vhost, user, xid, decision } => {
+                self.resolve_branch(&vhost, &user, &xid, decision, out)?
+            }
+            AdminCommand::DisconnectUser { user, reason } => self.disconnect_user(&user, reason, out),
+            AdminCommand::RepairGroup(repair) => self.repair(repair, out)?,
+            AdminCommand::RemoveSpreadObject(object) => self.remove_spread_object(object, out),
+            AdminCommand::PurgeFragment(queue) => self.purge_fragment(&queue, out),
+            AdminCommand::PurgeWaiting { vhost, name, is_exchange, up_to } => {
+                let vhost = self.served(planner.vhost_id(&vhost)?)?;
+                self.purge_waiting(vhost, &name, is_exchange, up_to, out);
+            }
+            AdminCommand::RetryNow { vhost, queue, messages } => {
+                let vhost = self.served(planner.vhost_id(&vhost)?)?;
+                let id: Option<QueueId> = self.state.queue_named(vhost, &queue).map(|queue| queue.id);
+                id.into_iter().for_each(|id| self.retry_now(id, &messages, out));
+            }
+            AdminCommand::GiveUp { records } => self.give_up(&records, out),
             command => self.write_changes(planner.plan(command)?, out)?,
         }
         Ok(())

@@ -12,7 +12,7 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{DeathReason, Epoch, Index, Message, QueueId, ShortStr};
 
 use crate::balance::Departure;
-use crate::bounds::{AUTHORIZATION_SLICE_WORK, MOVE_BATCH_BYTES, MOVE_BATCH_MESSAGES, TRANSACTIONS_SINCE};
+use crate::bounds::{AUTHORIZATION_SLICE_WORK, MOVE_BATCH_BYTES, MOVE_BATCH_MESSAGES};
 use crate::command::ConnectionInfo;
 use crate::effect::Outputs;
 use crate::error;
@@ -175,9 +175,6 @@ impl Primary {
     fn move_source(&self, running: &Move) -> Result<&Queue, MoveRefusal> {
         let MoveRequest { vhost, source: name, target, selection, .. } = &running.request;
         let invalid = |text: String| Err(MoveRefusal::Invalid(text));
-        if self.cx.cluster_version < TRANSACTIONS_SINCE {
-            return invalid(format!("moves need cluster version {TRANSACTIONS_SINCE}; upgrade all replicas first"));
-        }
         let source = self.state.vhosts().named(vhost).and_then(|vhost| self.state.queue_named(vhost.id, name));
         let missing = || MoveRefusal::NotFound(format!("{} does not exist", error::queue(vhost, name)));
         let source = source.filter(|it| running.scan.as_ref().is_none_or(|scan| scan.queue == it.id));

@@ -2,10 +2,10 @@
 
 use understudy_record::{QueueId, ShortStr, VhostId};
 
-use crate::bounds::{MAX_PAUSED_QUEUES, PAUSES_SINCE};
-use crate::compat::queue_pause::QueuePause;
+use crate::bounds::MAX_PAUSED_QUEUES;
 use crate::effect::Outputs;
 use crate::primary::Primary;
+use crate::state::queue_pause::QueuePause;
 
 impl Primary {
     pub(super) fn pause_queue(
@@ -26,9 +26,6 @@ impl Primary {
     pub(in crate::primary) fn write_pause(&mut self, pause: QueuePause, out: &mut Outputs) -> Result<(), String> {
         if self.state.is_paused(pause.queue) == pause.is_paused {
             return Ok(());
-        }
-        if pause.is_paused && self.cx.cluster_version < PAUSES_SINCE {
-            return Err(format!("a paused queue needs cluster version {PAUSES_SINCE}; upgrade all replicas first"));
         }
         let (existing, deleted): (Vec<QueueId>, Vec<QueueId>) =
             self.state.parameters().paused().iter().partition(|id| self.state.queue(**id).is_some());

@@ -10,11 +10,10 @@ use crate::admin_command::{AdminCommand, Limit, LimitOf, Refusal, refused};
 use crate::arguments;
 use crate::arguments::ordering::OrderingRules;
 use crate::bounds::{
-    ADMINISTRATION_SINCE, EXTENDED_RECORDS_SINCE, MAX_GLOBAL_PARAMETER_BYTES, MAX_GLOBAL_PARAMETERS,
-    MAX_INTERNAL_PARAMETERS, MAX_PARAMETERS, MAX_PERMISSIONS, MAX_POLICIES, MAX_POLICY_BYTES, MAX_TAGS, MAX_TEXT_BYTES,
-    MAX_USERS, MAX_VHOSTS, SETTINGS_SINCE,
+    MAX_GLOBAL_PARAMETER_BYTES, MAX_GLOBAL_PARAMETERS, MAX_INTERNAL_PARAMETERS, MAX_PARAMETERS, MAX_PERMISSIONS,
+    MAX_POLICIES, MAX_POLICY_BYTES, MAX_TAGS, MAX_TEXT_BYTES, MAX_USERS, MAX_VHOSTS,
 };
-use crate::policy::keys::{check_definition, delivery_setting, of_argument};
+use crate::policy::keys::{check_definition, of_argument};
 use crate::policy::selection::PolicyChange;
 use crate::primary::connections::access::{check_pattern, check_topic_pattern};
 use crate::principal::Principal;
@@ -27,13 +26,12 @@ type Changes = Result<Vec<Admin>, Refusal>;
 
 pub(super) struct Planner<'a> {
     pub(super) state: &'a State,
-    pub(super) cluster_version: u32,
 }
 
 impl Planner<'_> {
     pub(super) fn plan(&self, command: AdminCommand) -> Changes {
         let accounts = self.state.accounts();
-        let changes = match command {
+        Ok(match command {
             AdminCommand::AddVhost(spec) => self.add_vhost(spec)?,
             AdminCommand::DeleteVhost { name } => match self.vhost(&name)?.id {
                 VhostId::DEFAULT => return refused(format!("virtual host '{name}' cannot be deleted")),
@@ -88,7 +86,7 @@ impl Planner<'_> {
             }
             AdminCommand::SetDefaultQueueType { vhost, queue_type } => match self.vhost(&vhost)? {
                 here if here.default_queue_type == queue_type => Vec::new(),
-                here => self.setting("a default queue type", Admin::DefaultQueueType { vhost: here.id, queue_type })?,
+                here => vec![Admin::DefaultQueueType { vhost: here.id, queue_type }],
             },
             AdminCommand::SetGlobalParameter { name, value } => self.set_global_parameter(name, value)?,
             AdminCommand::SetParameter { vhost, parameter } if parameter.is_quota() => {
@@ -100,8 +98,7 @@ impl Planner<'_> {
                 here => {
                     let VhostSpec { description, tags, .. } = spec;
                     check_size(&description, &tags)?;
-                    let change = Admin::VhostDescription { vhost: here.id, description, tags };
-                    self.setting("changing a virtual host's description or tags", change)?
+                    vec![Admin::VhostDescription { vhost: here.id, description, tags }]
                 }
             },
             // `administer` carries these out itself.
@@ -113,15 +110,21 @@ impl Planner<'_> {
             | AdminCommand::MoveVhost { .. }
             | AdminCommand::CancelMove { .. }
             | AdminCommand::SpreadVhost { .. }
-            | AdminCommand::CloseConnection { .. } => Vec::new(),
-        };
-        if changes.is_empty() { Ok(changes) } else { self.check_version().map(|()| changes) }
+            | AdminCommand::CloseConnection { .. }
+            | AdminCommand::PauseQueue { .. }
+            | AdminCommand::ResolveBranch { .. }
+            | AdminCommand::DisconnectUser { .. }
+            | AdminCommand::RepairGroup(_)
+            | AdminCommand::RemoveSpreadObject(_)
+            | AdminCommand::PurgeFragment(_)
+            | AdminCommand::PurgeWaiting { .. }
+            | AdminCommand::RetryNow { .. }
+            | AdminCommand::GiveUp { .. } => Vec::new(),
+        })
     }
 
-    /// The virtual host of a declaration. The default one needs no newer kind of record.
-    pub(super) fn writable_vhost(&self, name: &ShortStr) -> Result<VhostId, Refusal> {
-        let id = self.vhost(name)?.id;
-        if id == VhostId::DEFAULT { Ok(id) } else { self.check_version().map(|()| id) }
+    pub(super) fn vhost_id(&self, name: &ShortStr) -> Result<VhostId, Refusal> {
+        Ok(self.vhost(name)?.id)
     }
 
     fn add_vhost(&self, spec: VhostSpec) -> Changes {
@@ -174,7 +177,7 @@ impl Planner<'_> {
         let (vhost, accounts) = (self.vhost(vhost)?.id, self.state.accounts());
         for text in [&permission.configure, &permission.write, &permission.read] {
             check_size(text, &[])?;
-            check_pattern(text, self.cluster_version, self.state).or_else(refused)?;
+            check_pattern(text, self.state).or_else(refused)?;
         }
         self.user(&user)?;
         if accounts.permission(&user, vhost) == Some(&permission) {
@@ -194,7 +197,7 @@ impl Planner<'_> {
         let (vhost, accounts) = (self.vhost(vhost)?.id, self.state.accounts());
         for text in [&permission.write, &permission.read] {
             check_size(text, &[])?;
-            check_topic_pattern(text, self.cluster_version, self.state).or_else(refused)?;
+            check_topic_pattern(text, self.state).or_else(refused)?;
         }
         self.user(&user)?;
         if accounts.topic_permission(&user, vhost, &exchange) == Some(&permission) {
@@ -233,15 +236,10 @@ impl Planner<'_> {
         if policy.definition.len() > MAX_POLICY_BYTES {
             return refused(format!("the definition is longer than {MAX_POLICY_BYTES} bytes"));
         }
-        self.state.check_policy_pattern(&policy.pattern, self.cluster_version).or_else(refused)?;
+        self.state.check_policy_pattern(&policy.pattern).or_else(refused)?;
         policy.definition = arguments::sorted(&policy.definition).or_else(|failure| refused(failure.text()))?;
         let definition = arguments::decode(&policy.definition).unwrap_or_default();
         check_definition(&definition, operator).or_else(refused)?;
-        if let Some(key) = delivery_setting(&definition).filter(|_| self.cluster_version < EXTENDED_RECORDS_SINCE) {
-            return refused(format!(
-                "{key} needs cluster version {EXTENDED_RECORDS_SINCE}; upgrade all replicas first"
-            ));
-        }
         if here.is_spread() && OrderingRules::of(|name| definition.get(of_argument(name))).is_some() {
             return refused("a spread virtual host does not support ordering keys; use one that a single set serves");
         }
@@ -276,7 +274,7 @@ impl Planner<'_> {
         if stored.is_none() {
             check_room(self.state.global_parameters().len(), MAX_GLOBAL_PARAMETERS, "global parameters")?;
         }
-        self.setting("a global parameter", Admin::GlobalParameter { name, value })
+        Ok(vec![Admin::GlobalParameter { name, value }])
     }
 
     fn set_parameter(&self, vhost_name: &ShortStr, mut parameter: ParameterSpec) -> Changes {
@@ -306,8 +304,7 @@ impl Planner<'_> {
             None => check_room(parameters.of_links().count(), MAX_PARAMETERS, "shovels, upstreams and upstream sets")?,
         }
         let ended: Option<Admin> = self.end_of_run(vhost_name, vhost, &parameter);
-        let changes = self.setting("a shovel or an upstream", Admin::Parameter { vhost, parameter })?;
-        Ok(changes.into_iter().chain(ended).collect())
+        Ok([Admin::Parameter { vhost, parameter }].into_iter().chain(ended).collect())
     }
 
     /// The planner of links could miss a deletion that is followed by an equal shovel, so the change itself ends the run.
@@ -330,22 +327,9 @@ impl Planner<'_> {
             Some(stored) if stored.value == parameter.value && stored.owner == parameter.owner => return Ok(Vec::new()),
             Some(stored) => parameter.origin = stored.origin,
             None if bytes.is_none() => return Ok(Vec::new()),
-            // A set must take its group's catalog at any version. The caller checks the version of the first set.
-            None if self.state.group().is_some() => {}
-            None => Quota::check_version(self.cluster_version).map_err(Refusal::Unsupported)?,
+            None => {}
         }
         Ok(vec![Admin::Parameter { vhost, parameter }])
-    }
-
-    fn setting(&self, what: &str, change: Admin) -> Changes {
-        if self.cluster_version < SETTINGS_SINCE {
-            return Err(Refusal::Unsupported(format!(
-                "{what} needs cluster version {SETTINGS_SINCE}, and this cluster is at version {}; upgrade all replicas, \
-                 then set it again",
-                self.cluster_version
-            )));
-        }
-        Ok(vec![change])
     }
 
     fn vhost(&self, name: &ShortStr) -> Result<&Vhost, Refusal> {
@@ -368,16 +352,6 @@ impl Planner<'_> {
 
     fn is_open_guest(&self, name: &ShortStr) -> bool {
         name.as_bytes() == GUEST.as_bytes() && self.state.accounts().has_open_guest()
-    }
-
-    fn check_version(&self) -> Result<(), Refusal> {
-        if self.cluster_version < ADMINISTRATION_SINCE {
-            return refused(format!(
-                "virtual hosts, users, permissions, limits and policies need cluster version {ADMINISTRATION_SINCE}; upgrade \
-                 all replicas first"
-            ));
-        }
-        Ok(())
     }
 }
 

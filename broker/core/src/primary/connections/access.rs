@@ -88,17 +88,16 @@ pub(crate) struct Restricted {
 }
 
 /// # Errors
-/// If the pattern is invalid, or not all replicas support it.
-pub(crate) fn check_pattern(text: &str, cluster_version: u32, state: &State) -> Result<(), String> {
-    check_expanded(text, text, cluster_version, state)
+/// If the pattern is invalid.
+pub(crate) fn check_pattern(text: &str, state: &State) -> Result<(), String> {
+    check_expanded(text, text, state)
 }
 
 /// Errors quote `text`.
-fn check_expanded(text: &str, expanded: &str, cluster_version: u32, state: &State) -> Result<(), String> {
+fn check_expanded(text: &str, expanded: &str, state: &State) -> Result<(), String> {
     let text = commented_text(text).unwrap_or_else(|| text.to_owned());
     let regex = state.permission_patterns().compile(expanded, state.work());
-    let regex = regex.map_err(|why| invalid_permission_pattern(&text, &why))?;
-    regex.check_version(cluster_version).map_err(|why| format!("pattern '{text}': {why}"))
+    regex.map(drop).map_err(|why| invalid_permission_pattern(&text, &why))
 }
 
 pub(crate) fn invalid_permission_pattern(text: &str, why: &str) -> String {
@@ -120,8 +119,8 @@ pub(crate) fn with_sample_names(text: &str) -> String {
     expand(text, &name, &name)
 }
 
-pub(crate) fn check_topic_pattern(text: &str, cluster_version: u32, state: &State) -> Result<(), String> {
-    check_expanded(text, &with_sample_names(text), cluster_version, state)
+pub(crate) fn check_topic_pattern(text: &str, state: &State) -> Result<(), String> {
+    check_expanded(text, &with_sample_names(text), state)
 }
 
 /// Indexed by [`Need`].
@@ -497,7 +496,7 @@ mod tests {
     #[test]
     fn what_is_no_pattern_is_refused_and_allows_nothing() {
         for text in ["(", "^(?!amq", "(a)\\2", "(a{500}){500}"] {
-            assert!(check_pattern(text, 4, &State::default()).is_err(), "{text}");
+            assert!(check_pattern(text, &State::default()).is_err(), "{text}");
             assert!(!matches(text, "a"), "{text}");
         }
     }
@@ -508,6 +507,6 @@ mod tests {
         assert!(matches(&expanded, "a.b./"));
         assert!(!matches(&expanded, "aXb./"));
         assert_eq!(expand("^a{2}", &ShortStr::EMPTY, &ShortStr::EMPTY), "^a{2}");
-        assert!(check_topic_pattern("^{username}", 3, &State::default()).is_ok());
+        assert!(check_topic_pattern("^{username}", &State::default()).is_ok());
     }
 }

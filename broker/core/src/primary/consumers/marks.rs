@@ -18,7 +18,7 @@ use hashbrown::HashMap;
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{DeliveryMark, Index, QueueId, Record};
 
-use crate::bounds::{DELIVERY_MARKS_SINCE, LOOK_AHEAD_PERIOD, MARKS_PER_RECORD, MAX_LOOK_AHEAD};
+use crate::bounds::{LOOK_AHEAD_PERIOD, MARKS_PER_RECORD, MAX_LOOK_AHEAD};
 use crate::context::Context;
 use crate::effect::Outputs;
 use crate::primary::connections::table::Connections;
@@ -68,16 +68,15 @@ impl Marks {
         Self { in_use: unmarked_up_to.is_some(), flag_up_to, valid_from: promoted_at, ..Self::default() }
     }
 
-    /// Starts using marks once the cluster version allows it, beginning with what this primary has delivered so far. Returns
-    /// whether this call did.
+    /// The migration of a log without marks, which is new or from before cluster version 4. Returns whether this call made it.
     pub(crate) fn begin(&mut self, state: &mut State, consumers: &Consumers, cx: &Context, out: &mut Outputs) -> bool {
-        if self.in_use || cx.cluster_version < DELIVERY_MARKS_SINCE {
+        if self.in_use {
             return false;
         }
         let mut changes = Vec::new();
         for id in state.queues().ids() {
             if consumers.has_any(id) {
-                state.write_consumed(id, cx, out);
+                state.write_consumed(id, out);
             }
             if let Some(queue) = state.queue(id).filter(|queue| outlives_primary(queue)) {
                 queue.plan_marks_to_cursor(&mut changes);

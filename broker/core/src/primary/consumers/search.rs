@@ -1,7 +1,7 @@
 //! The state of a consumer that does not simply take its queue's next message: it has a selector, or it is a browser.
 
 use understudy_protocol::DeliveryId;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, Message};
 use understudy_selector::{Candidate, Filter};
 
@@ -20,8 +20,7 @@ impl Search {
     /// `browsed` is [`Credit::browsed`](understudy_protocol::extension::Credit::browsed). `None` for an ordinary consumer.
     pub(crate) fn new(filter: Option<Filter>, browsed: Option<DeliveryId>) -> Option<Self> {
         let mut search = Self { filter, position: Position::default(), is_browser: browsed.is_some() };
-        if let Some(last) = browsed.filter(|last| last.index > Index(0) && !ExtraVariant::BrowserRestarts.is_enabled())
-        {
+        if let Some(last) = browsed.filter(|last| last.index > Index(0) && !is_broken(Variant::BrowserRestarts)) {
             search.advance(last.requeues.try_into().unwrap_or(u8::MAX), last.index);
         }
         (search.filter.is_some() || search.is_browser).then_some(search)

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hashbrown::HashSet;
 use understudy_record::stream::{StreamChange, StreamRecord};
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{
     Admin, Binding, Destination, HeldKey, Index, QueueId, Record, SeenKey, SessionChange, ShortStr, VhostId,
 };
@@ -20,13 +20,13 @@ use crate::bounds::{
     MARKS_PER_RECORD, MAX_MESSAGES_PER_RECORD, MAX_MOVED_DELIVERY_COUNT, SEEN_PER_RECORD, TRANSFER_BATCH_BYTES,
     TRANSFER_BATCH_MESSAGES,
 };
-use crate::compat::queue_pause::QueuePause;
 use crate::queue::Queue;
 use crate::queue::copied::CopiedChanges;
 use crate::queue::entry::Entry;
 use crate::queue::oldest_first::oldest_first;
 use crate::state::State;
 use crate::state::parameters::SHOVEL_RUN;
+use crate::state::queue_pause::QueuePause;
 use crate::state::vhost::Vhost;
 use crate::transfer::{TransferItem, TransferRecord};
 
@@ -34,7 +34,6 @@ use crate::transfer::{TransferItem, TransferRecord};
 #[derive(Debug)]
 pub(crate) struct Export {
     vhost: VhostId,
-    carries_sessions: bool,
     topology_index: Option<Index>,
     /// With the record that declared each.
     exchanges: BTreeMap<ShortStr, Index>,
@@ -57,20 +56,16 @@ struct Batch {
 }
 
 impl Export {
-    pub(crate) fn new(vhost: VhostId, carries_sessions: bool) -> Self {
+    pub(crate) fn new(vhost: VhostId) -> Self {
         let (exchanges, queues, bindings, paused) = Default::default();
-        Self { vhost, carries_sessions, topology_index: None, exchanges, queues, bindings, paused, bytes_copied: 0 }
-    }
-
-    pub(crate) fn carries_sessions(&self) -> bool {
-        self.carries_sessions
+        Self { vhost, topology_index: None, exchanges, queues, bindings, paused, bytes_copied: 0 }
     }
 
     /// The next batch, and whether it is complete.
     pub(crate) fn next_batch(&mut self, state: &mut State) -> (Vec<TransferItem>, bool) {
         let mut batch = Batch::default();
-        if self.carries_sessions && self.topology_index.is_none() {
-            // A target of release 0.1.1 refuses this record, before any client is closed.
+        if self.topology_index.is_none() {
+            // A target of release 0.3.0 learns from this record that every cached key will be announced.
             batch.items.push(Record::Session(SessionChange::Barrier).into());
         }
         if self.topology_index.replace(state.topology_index()) != Some(state.topology_index()) {
@@ -128,7 +123,7 @@ impl Export {
         let seen = keys.chunks(SEEN_PER_RECORD).map(|keys| Record::Seen { keys: keys.to_vec(), alone: true });
         let streams =
             self.queues(state).filter_map(|queue| Some((queue.id, queue.stream()?))).flat_map(|(id, stream)| {
-                let bounds = Some(stream.bounds()).filter(|_| !ExtraVariant::MoveWithoutNextOffset.is_enabled());
+                let bounds = Some(stream.bounds()).filter(|_| !is_broken(Variant::MoveWithoutNextOffset));
                 stream_items(id, bounds.into_iter().chain(stream.moved_offsets()))
             });
         let (parameters, component) = (state.parameters(), ShortStr::from_static(SHOVEL_RUN));
@@ -136,7 +131,7 @@ impl Export {
             let parameter = parameters.get(VhostId::DEFAULT, &component, &name)?.clone();
             Some(Record::Admin(Admin::Parameter { vhost: VhostId::DEFAULT, parameter }))
         });
-        let annotations = self.queues(state).flat_map(Queue::annotation_records).map(Record::from);
+        let annotations = self.queues(state).flat_map(Queue::annotation_records);
         marks
             .chain(consumed)
             .chain(annotations)
@@ -207,13 +202,10 @@ impl Export {
             items.push(creating(index, Record::ExchangeDeclare(exchange.spec.clone())));
         }
         let queues: BTreeSet<_> = vhost.names.values().copied().filter(|id| !self.queues.contains_key(id)).collect();
-        let carries_sessions = self.carries_sessions;
-        let moves = |it: &&Queue| !it.spec.exclusive || carries_sessions && state.session_table().is_used(it.id);
+        let moves = |it: &&Queue| !it.spec.exclusive || state.session_table().is_used(it.id);
         for queue in queues.into_iter().filter_map(|id| state.queue(id)).filter(moves) {
             self.queues.insert(queue.id, false);
             items.push(creating(queue.id.0, Record::QueueDeclare(queue.spec.clone())));
-            // A target of an earlier release would take a stream for a queue. It cannot decode this record.
-            items.extend(stream_items(queue.id, queue.is_stream().then_some(StreamChange::Blocks(Vec::new()))));
         }
     }
 }
@@ -261,8 +253,7 @@ fn uncopied(queue: &Queue) -> impl Iterator<Item = (Index, Option<&Entry>, Optio
     })
 }
 
-/// Tells the target that the next message has a key in its queue's cache, and when that expires. A target of release 0.1.1
-/// ignores an empty list of marks.
+/// Tells the target that the next message has a key in its queue's cache, and when that expires.
 fn key_notice(HeldKey { place, expires_ms, .. }: HeldKey) -> TransferItem {
     let record = Record::Marks { marks: Vec::new() };
     TransferItem::Record(Box::new(TransferRecord { index: Index(place), expires_ms, record }))
@@ -286,7 +277,5 @@ fn add_changes(
     let dequeues = removed.chunks(MAX_MESSAGES_PER_RECORD).map(|it| Record::Dequeue { queue, messages: it.to_vec() });
     let requeues = returned.chunks(MAX_MESSAGES_PER_RECORD).map(|it| Record::Requeue { queue, messages: it.to_vec() });
     let retains = retained.chunks(MAX_MESSAGES_PER_RECORD).map(|it| Record::Retain { queue, messages: it.to_vec() });
-    items.extend(
-        dequeues.chain(requeues).chain(deferrals.into_iter().map(Record::from)).chain(retains).map(TransferItem::from),
-    );
+    items.extend(dequeues.chain(requeues).chain(deferrals).chain(retains).map(TransferItem::from));
 }

@@ -31,7 +31,7 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{DeathReason as Reason, Destination, Index, Message, QueueId, ShortStr};
 
 use crate::balance::Departure;
-use crate::bounds::{MAX_LETTER_WORK, RETAINED_LETTERS_SINCE};
+use crate::bounds::MAX_LETTER_WORK;
 use crate::context::Context;
 use crate::primary::connections::table::Connections;
 use crate::primary::consumers::dispatch::Consumers;
@@ -177,7 +177,7 @@ impl<'a> Router<'a> {
             Err(obstacle)
         };
         let targets: Option<Vec<QueueId>> = self.letter_targets(source, &letter, batch);
-        if targets.is_none() && (source.is_internal() || self.cx.cluster_version >= RETAINED_LETTERS_SINCE) {
+        if targets.is_none() {
             return retain(Obstacle::TooCostly);
         }
         let retains: bool = self.retains_letter(source, index);
@@ -269,10 +269,7 @@ impl<'a> Router<'a> {
             // A large refused publish waits only for its parts.
             Some(Reason::MaxLength) => !dead_letters_refused(queue) && queue.rules.dead_letters_at_least_once(),
             Some(_) => true,
-            None => {
-                queue.is_internal()
-                    || queue.rules.dead_letters_at_least_once() && self.cx.cluster_version >= RETAINED_LETTERS_SINCE
-            }
+            None => queue.is_internal() || queue.rules.dead_letters_at_least_once(),
         }
     }
 
@@ -285,7 +282,6 @@ impl<'a> Router<'a> {
             && queue.spec.durable
             && !queue.is_exclusive()
             && !queue.is_auto_delete()
-            && self.cx.cluster_version >= RETAINED_LETTERS_SINCE
     }
 
     /// Whether the target is full, and would not dead-letter the letter in turn.

@@ -7,7 +7,6 @@ use understudy_record::{DeathReason as Reason, Deferral, Index, QueueId};
 
 use crate::arguments::retry::MAX_DELAY_MS;
 use crate::balance::Departure;
-use crate::bounds::EXTENDED_RECORDS_SINCE;
 use crate::context::Context;
 use crate::primary::connections::deliveries::Settlement;
 use crate::primary::connections::requeue::RequeueReason;
@@ -56,7 +55,7 @@ impl Fate {
 
     fn of_requeue(queue: &Queue, index: Index, reason: RequeueReason, cx: &Context) -> Self {
         let Some(entry) = queue.entry(index) else { return Self::Requeued };
-        let retry = queue.rules.retry.as_deref().filter(|_| cx.cluster_version >= EXTENDED_RECORDS_SINCE);
+        let retry = queue.rules.retry.as_deref();
         // Every failure then leaves a deferral. Requeues without one precede the settings, and may be thousands from a loop.
         let defers_failures: bool = retry.is_some_and(|it| it.delays_failures());
         let earlier: u32 = queue.failures(index, if defers_failures { 0 } else { entry.delivery_count });
@@ -74,8 +73,7 @@ impl Fate {
             None => retry.and_then(|it| it.delay_ms(is_failure, failures, (index, now_ms))),
         };
         // Once a message has a deferral, that has its number of failures.
-        let logs_failures: bool = cx.cluster_version >= EXTENDED_RECORDS_SINCE
-            && (!is_failure || defers_failures || queue.deferral(index).is_some());
+        let logs_failures: bool = !is_failure || defers_failures || queue.deferral(index).is_some();
         match delay_ms {
             // The clock is rounded down, so one more millisecond keeps the retry from being early.
             Some(ms) => Self::Deferred(Deferral { message: index, due_ms: now_ms + ms + 1, failures }),

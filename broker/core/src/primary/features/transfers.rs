@@ -12,9 +12,6 @@ use crate::primary::features::move_pace::MovePace;
 use crate::primary::sessions::keys::UserTag;
 use crate::transfer::TransferTicket;
 
-/// The operator policy with which a target restores deadlines. It exists only within one step.
-pub(crate) const TEMPORARY_POLICY: &str = "amq.understudy.move";
-
 #[derive(Debug, Default)]
 pub(crate) struct Transfers {
     attempt: Option<Box<Attempt>>,
@@ -23,8 +20,6 @@ pub(crate) struct Transfers {
     steps: u64,
     attempts: u64,
     problem: Option<String>,
-    /// The target of the current move runs a release that takes no sessions.
-    target_refuses_sessions: bool,
     imports: BTreeMap<VhostId, Import>,
     /// See [`GroupRepair::Suspend`](crate::GroupRepair::Suspend).
     is_suspended: bool,
@@ -55,8 +50,6 @@ pub(crate) enum NextStep {
 /// The target's IDs by those of the source.
 #[derive(Debug, Default)]
 pub(crate) struct Import {
-    /// The source runs 0.2.0 or later, so a message whose key it does not announce has none in the cache.
-    pub(crate) announces_keys: bool,
     pub(crate) queues: BTreeMap<QueueId, ImportedQueue>,
     /// Parts whose message has not arrived yet.
     pub(crate) parts: BTreeMap<Index, PartRef>,
@@ -101,7 +94,7 @@ impl Transfers {
         self.attempts += 1;
         self.put_attempt(Box::new(Attempt {
             vhost,
-            export: Export::new(vhost, !self.target_refuses_sessions),
+            export: Export::new(vhost),
             pace: MovePace::default(),
             next: NextStep::Copy,
             paused_at: None,
@@ -138,11 +131,7 @@ impl Transfers {
     }
 
     pub(crate) fn forget_history(&mut self) {
-        (self.attempts, self.problem, self.target_refuses_sessions) = (0, None, false);
-    }
-
-    pub(crate) fn note_sessions_refused(&mut self) {
-        self.target_refuses_sessions = true;
+        (self.attempts, self.problem) = (0, None);
     }
 
     pub(crate) fn note_revoked(&mut self, user: UserTag) {

@@ -58,7 +58,7 @@ impl Warnings {
         if queue.is_exclusive() {
             return;
         }
-        settings_without_effect(queue, cx.cluster_version).iter().for_each(|warning| self.warn(object, warning, cx));
+        settings_without_effect(queue).iter().for_each(|warning| self.warn(object, warning, cx));
     }
 
     pub(crate) fn report_retained(&mut self, id: QueueId, obstacle: Obstacle, state: &State, cx: &Context) {

@@ -1,7 +1,7 @@
 //! Writes batches of publishes to streams. A batch is written before anything else happens, so the order of commands is kept,
 //! and its streams, channels and session still exist.
 
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, Stamp};
 
 use crate::command::{Command, Restore, SessionCommand};
@@ -71,7 +71,7 @@ impl Primary {
         out: &mut Outputs,
     ) -> Index {
         let mut stamps = publishes.iter().filter_map(|publish| publish.stamp.as_ref());
-        let stamp = if ExtraVariant::StampStartOfBatch.is_enabled() { stamps.next() } else { stamps.next_back() };
+        let stamp = if is_broken(Variant::StampStartOfBatch) { stamps.next() } else { stamps.next_back() };
         // A link's receipts take force together. Other publishes have no outcome.
         let outcomes = publishes.iter().filter_map(|publish| publish.stamp.as_ref()).flat_map(|it| &it.outcomes);
         let stamp = stamp.map(|stamp| Stamp { outcomes: outcomes.cloned().collect(), ..stamp.clone() });

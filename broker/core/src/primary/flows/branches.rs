@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use understudy_record::branch::{BranchRecord, Decision, SettlementKind};
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, QueueId, Record, ShortStr, VhostId};
 
 use crate::bounds::MAX_BRANCH_AGE_IN_MOVE;
@@ -36,7 +36,7 @@ impl Primary {
     ) {
         let record = BranchRecord::Decide { vhost: branch.spec.vhost, xid: branch.spec.xid.clone(), heuristic };
         self.state.write(Record::Branch(Box::new(record)), out);
-        if ExtraVariant::SplitDecision.is_enabled() {
+        if is_broken(Variant::SplitDecision) {
             self.state.write(Record::Transaction { staged: 0, settled: Vec::new() }, out);
         }
         self.write_effects(branch, decision, out);
@@ -114,7 +114,7 @@ impl Primary {
 
     /// A new primary delivers none of the messages that prepared branches settle.
     pub(super) fn inherit_branches(&mut self, out: &mut Outputs) {
-        let branches = self.state.branches().iter().filter(|_| !ExtraVariant::DeliverPrepared.is_enabled());
+        let branches = self.state.branches().iter().filter(|_| !is_broken(Variant::DeliverPrepared));
         let withheld: BTreeSet<_> =
             branches.flat_map(|it| self.withheld(it)).map(|(id, index, _)| (id, index)).collect();
         for (id, index) in &withheld {
@@ -150,8 +150,7 @@ impl Primary {
     /// # Errors
     /// If one of them is unlikely to end soon.
     pub(in crate::primary) fn awaits_branches(&self, vhost: VhostId) -> Result<bool, String> {
-        let all =
-            || self.state.branches().of_vhost(vhost, None).filter(|_| !ExtraVariant::MoveWithoutBranches.is_enabled());
+        let all = || self.state.branches().of_vhost(vhost, None).filter(|_| !is_broken(Variant::MoveWithoutBranches));
         let age_ms = |branch: &Branch| u128::from(branch.spec.prepared_ms.abs_diff(self.cx.time.wall_ms));
         match all().any(|branch| age_ms(branch) > MAX_BRANCH_AGE_IN_MOVE.as_millis()) {
             true => Err("the virtual host has unfinished XA branches; see `understudy transaction list`".to_owned()),

@@ -8,7 +8,6 @@ use understudy_record::{Body, DeathReason as Reason, Index, QueueId, Record, Rej
 use crate::balance::Departure;
 use crate::bounds::{
     DEAD_LETTER_RETRY_INTERVAL, DEAD_LETTERS_PER_TURN, MAX_DEAD_LETTERS_PER_STEP, MAX_UNCOMMITTED_DEAD_LETTERS_BYTES,
-    REJECTIONS_SINCE, TRANSACTIONS_SINCE,
 };
 use crate::context::DiskLevel;
 use crate::effect::{Outputs, PartLoad};
@@ -99,9 +98,6 @@ impl Primary {
     /// Logs the rejections whose letters wait for room or for a repair. A session would otherwise get no report of its progress,
     /// and stop before the acknowledgements that make the room.
     fn write_rejections(&mut self, queues: &BTreeSet<QueueId>, out: &mut Outputs) {
-        if self.cx.cluster_version < REJECTIONS_SINCE {
-            return;
-        }
         let mut rejections: Vec<Rejection> = self.dead_letters.release_rejections(queues);
         rejections.retain(|it| self.state.queue(it.queue).is_some_and(|queue| queue.needs_rejection(it.message)));
         for rejections in rejections.chunks(REJECTIONS_PER_PIECE) {
@@ -272,9 +268,7 @@ impl Primary {
             self.retries.forget(id, gone.iter().map(|(index, _)| *index));
             let settling: Settling = Settling { removed: gone, ..Settling::new(id) };
             self.report_losses(&settling);
-            if letters.is_empty() || self.cx.cluster_version < TRANSACTIONS_SINCE {
-                // Without transactions, a failover between these records leaves the messages and their letters.
-                letters.into_iter().for_each(|letter| _ = self.write_publish(letter, out));
+            if letters.is_empty() {
                 self.state.write_removed(id, &settling.removed, out);
             } else {
                 self.write_transaction(letters, vec![settling], Vec::new(), Vec::new(), out);

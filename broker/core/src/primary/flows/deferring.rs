@@ -1,7 +1,7 @@
 //! Delayed retry: withholds deferred messages, and makes them ready when they are due. That needs no record, because every
 //! primary compares the logged time with its own clock.
 
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Deferral, Index, QueueId};
 
 use crate::balance::Departure;
@@ -28,7 +28,7 @@ impl Primary {
     /// Holds the queue until the deferrals of an earlier primary or another set are in effect.
     pub(in crate::primary) fn inherit_deferrals(&mut self, id: QueueId) {
         let has_any: bool = self.state.queue(id).is_some_and(|queue| queue.deferrals_after(Index(0)).next().is_some());
-        if has_any && !self.deferrals.hold(id) && !ExtraVariant::ForgetDeferrals.is_enabled() {
+        if has_any && !self.deferrals.hold(id) && !is_broken(Variant::ForgetDeferrals) {
             self.state.queue_mut(id).into_iter().for_each(|queue| queue.hold());
             self.deferrals.inherit_after(id, Index(0));
         }
@@ -78,7 +78,7 @@ impl Primary {
         let mut slice: Vec<Deferral> = queue.deferrals_after(after).take(most).collect();
         // These messages were unreplicated and are lost. The record removes their deferrals on every replica.
         let lost: Vec<Index> = slice.iter().map(|it| it.message).filter(|index| !queue.contains(*index)).collect();
-        if let Some(retry) = queue.rules.retry.as_deref().filter(|_| ExtraVariant::RestartDelays.is_enabled()) {
+        if let Some(retry) = queue.rules.retry.as_deref().filter(|_| is_broken(Variant::RestartDelays)) {
             let restart = |it: &Deferral| self.cx.time.wall_ms + retry.delay_ms(true, it.failures, 0).unwrap_or(0);
             slice.iter_mut().for_each(|it| it.due_ms = restart(it));
             self.state.write_deferrals(id, &slice, false, out);

@@ -2,10 +2,9 @@
 //!
 //! A drop is logged in the step that decides it. If its dead letter has to wait, the decision itself is logged.
 
-use understudy_record::variant::ExtraVariant;
-use understudy_record::{DeathReason as Reason, ExtendedRecord, Index, QueueId};
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{DeathReason as Reason, Index, QueueId, Record};
 
-use crate::bounds::EXTENDED_RECORDS_SINCE;
 use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::features::length_limits::Demand;
@@ -29,15 +28,15 @@ impl Primary {
     pub(super) fn write_displaced(&mut self, out: &mut Outputs) {
         let mut messages: Vec<(QueueId, Index)> = self.length_limits.take_displaced();
         messages.retain(|(id, index)| self.dead_letters.is_pending(*id, *index));
-        if !messages.is_empty() && self.cx.cluster_version >= EXTENDED_RECORDS_SINCE {
-            self.state.write(ExtendedRecord::Displaced { messages }.into(), out);
+        if !messages.is_empty() {
+            self.state.write(Record::Displaced { messages }, out);
         }
     }
 
     /// Withholds the messages that an earlier primary has displaced, and dead-letters them.
     pub(super) fn resume_displaced(&mut self, out: &mut Outputs) {
         let mut queues: Vec<QueueId> = Vec::new();
-        for (id, index) in self.state.displaced().into_iter().filter(|_| !ExtraVariant::ForgetDisplaced.is_enabled()) {
+        for (id, index) in self.state.displaced().into_iter().filter(|_| !is_broken(Variant::ForgetDisplaced)) {
             if self.state.queue_mut(id).is_some_and(|queue| queue.is_ready(index) && queue.hand_out_early(index)) {
                 self.dead_letters.add(id, index, Reason::MaxLength);
                 queues.push(id);

@@ -1,8 +1,7 @@
 //! Applies the virtual hosts' shares of memory and their quotas to commands, and frees what has expired.
 
-use understudy_record::{ExtendedRecord, HeldKey, QueueId, Record, SeenKey};
+use understudy_record::{HeldKey, QueueId, Record, SeenKey};
 
-use crate::bounds::EXTENDED_RECORDS_SINCE;
 use crate::command::{Command, ConnectionId};
 use crate::effect::Outputs;
 use crate::primary::Primary;
@@ -116,15 +115,14 @@ impl Primary {
 
     /// A queue drops its expired keys at its next publish, which a blocked virtual host cannot make.
     fn advance_key_horizon(&mut self, out: &mut Outputs) {
-        let may_write: bool = self.cx.cluster_version >= EXTENDED_RECORDS_SINCE
-            && self.cx.is_serving
-            && !(self.cx.in_switchover || self.state.is_sealed() || self.transfers.is_suspended());
+        let may_write: bool =
+            self.cx.is_serving && !(self.cx.in_switchover || self.state.is_sealed() || self.transfers.is_suspended());
         let wall_ms: u64 = self.cx.time.wall_ms;
         if may_write
             && self.shares.is_memory_scarce()
             && self.state.queues().with_expired_keys(wall_ms).next().is_some()
         {
-            self.state.write(ExtendedRecord::KeyHorizon { wall_ms }.into(), out);
+            self.state.write(Record::KeyHorizon { wall_ms }, out);
         }
     }
 

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{DeathReason as Reason, Index, QueueId, Rejection, Replicate};
+use understudy_record::{
+    Admin, DeathReason as Reason, Index, QueueId, Record, Rejection, Replicate, ShortStr, VhostId,
+};
 
 use crate::balance::Departure;
 use crate::effect::Outputs;
@@ -51,6 +53,15 @@ impl Primary {
         self.restart_unused_timers();
         self.warn_of_uncompiled_policies();
         self.adopt_quotas();
+    }
+
+    /// A migration. Below cluster version 6, the target of a move had this policy during each step, and a log may end there.
+    fn remove_temporary_ttl(&mut self, vhost: VhostId, out: &mut Outputs) {
+        let name = ShortStr::from_static("amq.understudy.move");
+        if self.state.vhost(vhost).policies.specs_named(&name).any(|(is_operator, _)| is_operator) {
+            self.state.write(Record::Admin(Admin::PolicyDelete { vhost, operator: true, name }), out);
+            self.follow_changed_rules();
+        }
     }
 
     fn warn_of_uncompiled_policies(&mut self) {

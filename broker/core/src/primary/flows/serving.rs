@@ -1,7 +1,7 @@
 //! Decides whether this set serves a virtual host, and closes its clients when that ends.
 
 use understudy_record::variant::{Variant, is_broken};
-use understudy_record::{Admin, Record, SessionId, ShortStr, VhostId, VhostRole};
+use understudy_record::{SessionId, VhostId, VhostRole};
 
 use crate::bounds::MAX_MOVE_PAUSE;
 use crate::command::{ConnectionId, ConnectionInfo};
@@ -10,7 +10,6 @@ use crate::error::{self, Failure};
 use crate::primary::Primary;
 use crate::primary::connections::connection::Connection;
 use crate::primary::connections::requeue::RequeueReason;
-use crate::primary::features::transfers::TEMPORARY_POLICY;
 
 impl Primary {
     /// Why the virtual host admits no connection at all, if it does not.
@@ -75,15 +74,6 @@ impl Primary {
         attempt.export.end(&mut self.state);
         if attempt.paused_at.is_some() {
             self.restart_timers_of(attempt.vhost);
-        }
-    }
-
-    /// Ends a step of a move into this set. A new primary calls it too, because its log may end in the middle of a step.
-    pub(in crate::primary) fn remove_temporary_ttl(&mut self, vhost: VhostId, out: &mut Outputs) {
-        let name = ShortStr::from_static(TEMPORARY_POLICY);
-        if self.state.vhost(vhost).policies.specs_named(&name).any(|(is_operator, _)| is_operator) {
-            self.state.write(Record::Admin(Admin::PolicyDelete { vhost, operator: true, name }), out);
-            self.follow_changed_rules();
         }
     }
 

@@ -1,7 +1,7 @@
 //! Passes a stream's stored offset from a reader that has left to one that waits for it.
 
 use understudy_record::stream::StoredOffset;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{QueueId, ShortStr};
 
 use crate::effect::Outputs;
@@ -13,7 +13,7 @@ impl Primary {
         let is_used = |owner| self.consumers.queue_of(owner).is_some() || self.offsets.has_unsettled(owner);
         let may_resume = || self.sessions.unrestored(&self.cx).any(|session| self.is_used_by(session, id));
         self.offsets.owner(id, name).is_some_and(is_used)
-            || !ExtraVariant::TakeOverFromAbsent.is_enabled() && (!self.cx.is_serving || may_resume())
+            || !is_broken(Variant::TakeOverFromAbsent) && (!self.cx.is_serving || may_resume())
     }
 
     pub(super) fn take_over_offsets(&mut self, out: &mut Outputs) {

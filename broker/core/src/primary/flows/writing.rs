@@ -26,7 +26,7 @@ impl Primary {
         wall_ms: u64,
         out: &mut Outputs,
     ) -> Index {
-        self.state.write_time_at(std::slice::from_ref(&routed), wall_ms, &self.cx, out);
+        self.state.write_time_at(std::slice::from_ref(&routed), wall_ms, out);
         let RoutedMessage { mut message, targets, seen } = routed;
         adjust_delay(&mut message, self.cx.time.wall_ms);
         self.activity.routed += targets.len() as u64;

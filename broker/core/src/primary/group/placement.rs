@@ -10,7 +10,7 @@ use understudy_record::{Admin, QueueId, Record, ShortStr, VhostId, VhostPlacemen
 use crate::admin_command::{Refusal, refused};
 use crate::arguments;
 use crate::arguments::ordering::OrderingRules;
-use crate::bounds::{MAX_GROUP_STATE_BYTES, SETTINGS_SINCE};
+use crate::bounds::MAX_GROUP_STATE_BYTES;
 use crate::effect::Outputs;
 use crate::error;
 use crate::policy::keys::of_argument;
@@ -20,7 +20,6 @@ use crate::transfer::Assignment;
 
 impl Primary {
     pub(in crate::primary) fn set_group(&mut self, state: String, out: &mut Outputs) -> Result<(), Refusal> {
-        self.check_group_version()?;
         if state.len() > MAX_GROUP_STATE_BYTES {
             return refused(format!("the group's sets and rules take more than {MAX_GROUP_STATE_BYTES} bytes"));
         }
@@ -232,15 +231,7 @@ impl Primary {
     }
 
     pub(super) fn group_vhost(&self, name: &ShortStr) -> Result<&Vhost, Refusal> {
-        self.check_group_version()?;
         self.state.vhosts().named(name).ok_or_else(|| Refusal::Refused(format!("there is no virtual host '{name}'")))
-    }
-
-    fn check_group_version(&self) -> Result<(), Refusal> {
-        if self.cx.cluster_version >= SETTINGS_SINCE {
-            return Ok(());
-        }
-        Err(Refusal::Unsupported(format!("a group needs cluster version {SETTINGS_SINCE}; upgrade all replicas first")))
     }
 }
 

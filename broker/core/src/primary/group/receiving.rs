@@ -5,28 +5,25 @@ use std::collections::BTreeMap;
 
 use understudy_record::stream::{StreamChange, StreamRecord};
 use understudy_record::{
-    Admin, Binding, DeliveryMark, Destination, ExtendedRecord, Index, Message, PartRef, QueueId, Record, SeenKey,
-    ShortStr, VhostId, VhostPlacement, VhostRole,
+    Admin, Binding, DeliveryMark, Destination, Index, Message, PartRef, QueueId, Record, SeenKey, ShortStr, VhostId,
+    VhostPlacement, VhostRole,
 };
 
-use crate::arguments;
 use crate::balance::Departure;
-use crate::bounds::EXTENDED_RECORDS_SINCE;
-use crate::bounds::STREAMS_SINCE;
-use crate::compat::queue_pause::QueuePause;
 use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::features::transfers::{Import, ImportedQueue};
 use crate::primary::growth::Room;
 use crate::queue::Queue;
 use crate::state::parameters::SHOVEL_RUN;
+use crate::state::queue_pause::QueuePause;
 use crate::transfer::{TransferRecord, TransferRequest, TransferStep};
 use understudy_record::Deferral;
 
 const RESTARTED: &str = "the target no longer has this attempt's copy; its primary may have changed";
 
 /// A source recognises by this text that the target's release takes no sessions.
-pub(super) const FOREIGN_RECORD: &str = "a record that does not belong in a move";
+const FOREIGN_RECORD: &str = "a record that does not belong in a move";
 
 impl Primary {
     pub(crate) fn receive_transfer(&mut self, request: TransferRequest, out: &mut Outputs) -> Result<(), String> {
@@ -115,14 +112,11 @@ impl Primary {
         }
         let mut import = self.transfers.take_import(vhost).ok_or(RESTARTED)?;
         let outcome = records.into_iter().try_for_each(|next| {
-            // From 0.2.0, a source opens every copy with a session record.
-            import.announces_keys |= matches!(next.record, Record::Session(_));
             match import.arriving.is_some() || matches!(next.record, Record::Session(_)) {
                 true => self.import_session_record(vhost, &mut import, next, out).map_err(unexpected),
                 false => self.import_record(vhost, &mut import, next, out),
             }
         });
-        self.remove_temporary_ttl(vhost, out);
         self.write_wall_ms(self.cx.time.wall_ms, out);
         self.transfers.put_import(vhost, import);
         outcome.inspect_err(|_| self.forget_transfers(vhost, out))
@@ -165,7 +159,7 @@ impl Primary {
                 match ids[..] {
                     [id] if key.is_none() && self.write_carried_key(id, &message, out) => return Ok(()),
                     [_] => {}
-                    [_, ..] if key.is_none() && self.shares_moved_bodies() => {}
+                    [_, ..] if key.is_none() => {}
                     _ => return Err(unexpected("a message for several queues, or for none")),
                 }
                 let index = self.import_message(import, ids, message, expires_ms, key.map(|(_, ms)| ms), out)?;
@@ -199,19 +193,14 @@ impl Primary {
                 self.state.write(Record::Retain { queue: queue.id, messages }, out);
                 self.retries.schedule(queue.id, [], self.cx.time.steady);
             }
-            ref record if let Some(ExtendedRecord::Annotations { queue, message, headers }) = record.extended() => {
-                let queue = queue_of(import, *queue)?;
-                if let Some(index) = queue.messages.get(message) {
-                    self.write_annotations(Room::Included, queue.id, *index, headers.clone(), out);
+            Record::Annotations { queue, message, headers } => {
+                let queue = queue_of(import, queue)?;
+                if let Some(index) = queue.messages.get(&message) {
+                    self.write_annotations(Room::Included, queue.id, *index, headers, out);
                 }
             }
-            ref record if let Some(ExtendedRecord::Defer { queue, messages, .. }) = record.extended() => {
-                if self.cx.cluster_version < EXTENDED_RECORDS_SINCE {
-                    return Err(format!(
-                        "delayed retries need cluster version {EXTENDED_RECORDS_SINCE}; upgrade the target's replicas first"
-                    ));
-                }
-                let queue = queue_of(import, *queue)?;
+            Record::Defer { queue, messages, .. } => {
+                let queue = queue_of(import, queue)?;
                 let own = |it: &Deferral| Some(Deferral { message: *queue.messages.get(&it.message)?, ..*it });
                 self.state.write_deferrals(queue.id, &Vec::from_iter(messages.iter().filter_map(own)), false, out);
             }
@@ -249,14 +238,6 @@ impl Primary {
         out: &mut Outputs,
     ) -> Result<(), String> {
         match record {
-            Record::QueueDeclare(spec)
-                if self.cx.cluster_version < STREAMS_SINCE
-                    && arguments::decode(&spec.arguments).is_some_and(|table| arguments::is_stream(&table)) =>
-            {
-                return Err(format!(
-                    "streams need cluster version {STREAMS_SINCE}; upgrade the target's replicas first"
-                ));
-            }
             Record::QueueDeclare(_) | Record::ExchangeDeclare(_) => {
                 // A delayed-message exchange creates a queue too.
                 let id = QueueId(self.write_imported(record.within(vhost), out)?);
@@ -308,7 +289,7 @@ impl Primary {
             .check_publish(self.state.last_index().next(), &ids, &[], &message)
             .map_err(|error| unexpected(&error.to_string()))?;
         claimed.iter().flat_map(|parts| parts.iter()).for_each(|part| _ = import.parts.remove(&part.index));
-        let index = self.write_with_deadlines(&ids, message, message_ms, key_ms, import.announces_keys, out);
+        let index = self.write_with_deadlines(&ids, message, message_ms, key_ms, out);
         ids.into_iter().for_each(|id| self.note_published(id, index));
         Ok(index)
     }

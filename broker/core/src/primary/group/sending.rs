@@ -10,7 +10,6 @@ use crate::effect::Outputs;
 use crate::error;
 use crate::primary::Primary;
 use crate::primary::features::transfers::{Attempt, NextStep};
-use crate::primary::group::receiving::FOREIGN_RECORD;
 use crate::queue::Queue;
 use crate::transfer::{MovePhase, MoveStatus, OutgoingTransfer, TransferAnswer, TransferItem, TransferStep};
 
@@ -31,14 +30,6 @@ impl Primary {
             _ => Err("the answer of the target was lost".to_owned()),
         });
         let step = match outcome {
-            Some(Err(problem)) if problem.contains(FOREIGN_RECORD) => {
-                self.transfers.note_sessions_refused();
-                self.fail_attempt(format!(
-                    "the target's release takes no sessions, so the move closes them, and no paused queues, so resume \
-                     any ({problem})"
-                ));
-                return None;
-            }
             Some(Err(problem)) => {
                 self.fail_attempt(problem);
                 return None;
@@ -96,11 +87,10 @@ impl Primary {
         let mut attempt = self.transfers.take_attempt()?;
         let (id, placement) = (attempt.vhost, self.state.vhost(attempt.vhost).placement.clone()?);
         let VhostPlacement { generation, role: VhostRole::Sending { to } } = placement else { return None };
-        let carries = attempt.export.carries_sessions();
         let step = match std::mem::replace(&mut attempt.next, NextStep::Copy) {
             NextStep::Copy => self.copy(&mut attempt, false),
             NextStep::Pause if is_broken(Variant::MoveWithoutPause) => self.copy(&mut attempt, true),
-            NextStep::Pause if carries && self.awaits_sessions(id) => self.copy(&mut attempt, false),
+            NextStep::Pause if self.awaits_sessions(id) => self.copy(&mut attempt, false),
             NextStep::Pause if self.awaits_branches(id) != Ok(false) => {
                 if let Err(problem) = self.awaits_branches(id) {
                     self.transfers.put_attempt(attempt);
@@ -114,7 +104,7 @@ impl Primary {
                 attempt.paused_at = Some(self.cx.time.steady);
                 self.transfers.put_attempt(attempt);
                 let failure = error::moving(self.state.vhost(id).name(), &to);
-                self.pause_sessions(id, carries, &failure, out);
+                self.pause_sessions(id, &failure, out);
                 self.close_unadmitted(id, failure, out);
                 self.keep_excess_of(id);
                 // The commit of this step also withdraws the look-ahead of the delivery marks, before they are copied.

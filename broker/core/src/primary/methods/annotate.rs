@@ -3,10 +3,9 @@
 use bytes::Bytes;
 use understudy_protocol::extension::DELIVERY_TIME;
 use understudy_protocol::{DeliveryTag, FieldTable, FieldValue};
-use understudy_record::variant::ExtraVariant;
-use understudy_record::{ExtendedRecord, Index, QueueId};
+use understudy_record::variant::{Variant, is_broken};
+use understudy_record::{Index, QueueId, Record};
 
-use crate::bounds::EXTENDED_RECORDS_SINCE;
 use crate::effect::Outputs;
 use crate::error;
 use crate::primary::Primary;
@@ -51,7 +50,7 @@ impl Primary {
                 }
             }
         }
-        if let Some(due_ms) = due_ms.filter(|_| self.cx.cluster_version >= EXTENDED_RECORDS_SINCE) {
+        if let Some(due_ms) = due_ms {
             self.state
                 .queue_mut(id)
                 .into_iter()
@@ -72,13 +71,9 @@ impl Primary {
             return;
         };
         let is_replicated: bool =
-            queue.is_replicated() && !entry.is_unreplicated() && !ExtraVariant::UnloggedAnnotations.is_enabled();
-        if is_replicated && self.cx.cluster_version >= EXTENDED_RECORDS_SINCE {
-            self.state.write_growth(
-                room,
-                ExtendedRecord::Annotations { queue: id, message: index, headers }.into(),
-                out,
-            );
+            queue.is_replicated() && !entry.is_unreplicated() && !is_broken(Variant::UnloggedAnnotations);
+        if is_replicated {
+            self.state.write_growth(room, Record::Annotations { queue: id, message: index, headers }, out);
         } else if let Some(queue) = self.state.queue_mut(id) {
             queue.set_annotations(index, &headers, false);
             self.state.note_grown(headers.len() as u64);

@@ -167,7 +167,7 @@ impl Primary {
             self.state.queue_mut(id).filter(|_| !is_browser).into_iter().for_each(|queue| queue.remember_returns());
         }
         if origin.connection.rules().counts_as_use && !is_browser {
-            self.state.write_consumed(id, &self.cx, out);
+            self.state.write_consumed(id, out);
         }
         Ok((consumer, id.0))
     }

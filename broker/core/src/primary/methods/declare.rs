@@ -12,7 +12,6 @@ use understudy_record::{
 use crate::arguments::ordering::OrderingRules;
 use crate::arguments::{self, ALTERNATE_EXCHANGE, AUTO_DELETE, MAX_PRIORITY, OWNER, QUEUE_TYPE};
 use crate::command::{RESERVED_PREFIX, bridged_name, is_reply_queue};
-use crate::compat::stream_probe::stream_marker;
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure};
 use crate::policy::selection::Target;
@@ -24,10 +23,11 @@ use crate::primary::methods::deduplication::deduplicates;
 use crate::primary::methods::equivalence::{assert_same_exchange, assert_same_queue};
 use crate::primary::methods::exchange_types::check_exchange_type;
 use crate::primary::methods::lookup::{amqp_count, exchange_named, refuse_default_exchange};
-use crate::primary::methods::selective::{replication, replication_of_exclusive};
+use crate::primary::methods::selective::replication;
 use crate::primary::methods::temporary::generated_prefix;
 use crate::routing::delay::routing_kind;
 use crate::unenforced::exchange_arguments_without_effect;
+use crate::wire_format::stream_probe::stream_marker;
 
 #[derive(Debug)]
 pub(crate) struct ExchangeRequest {
@@ -65,7 +65,7 @@ impl Primary {
         let replicate =
             replication(&self.cx, &table, self.state.policies_for(vhost, Target::Exchange, &name), &object)?;
         let replicate = self.spread_replication(vhost, replicate, &table)?;
-        let deduplicates = deduplicates(&self.cx, Some(routing_kind(kind, &arguments)), &table, &object)?;
+        let deduplicates = deduplicates(Some(routing_kind(kind, &arguments)), &table, &object)?;
         let wanted = ExchangeSpec { name, kind, durable, auto_delete, internal, replicate, deduplicates, arguments };
         self.check_spread_exchange(vhost, &wanted)?;
         if let Ok(exchange) = exchange_named(&self.state, vhost, &wanted.name) {
@@ -76,7 +76,7 @@ impl Primary {
             refuse_reserved_name("exchange", &wanted.name)?;
         }
         refuse_proxy(by, self.state.proxy_upstream(vhost, Target::Exchange, &wanted.name), &object)?;
-        check_exchange_type(&self.cx, &wanted, &table, &object)?;
+        check_exchange_type(&wanted, &table, &object)?;
         let room: Room = self.check_topology_room(vhost)?;
         arguments::check_exchange_name(ALTERNATE_EXCHANGE, &table, &object)?;
         if delay_target(&wanted.name).is_none() {
@@ -186,9 +186,9 @@ impl Primary {
             replication(&self.cx, &table, self.state.policies_for(vhost, Target::of_queue(&table), &name), &object)?;
         let in_session =
             by.and_then(|by| self.connections.get(by.connection)).is_some_and(|it| it.attachment.is_some());
-        let replicate = if exclusive && !in_session { replication_of_exclusive(&self.cx) } else { replicate };
+        let replicate = if exclusive && !in_session { Replicate::Nothing } else { replicate };
         let replicate = self.spread_replication(vhost, replicate, &table)?;
-        let deduplicates = deduplicates(&self.cx, None, &table, &object)?;
+        let deduplicates = deduplicates(None, &table, &object)?;
         let wanted = QueueSpec { name, durable, exclusive, auto_delete, replicate, deduplicates, arguments };
         self.check_spread_queue(vhost, &wanted, &table)?;
         let Some(queue) = known else { return self.create_queue(vhost, by, wanted, &table, &object, out) };

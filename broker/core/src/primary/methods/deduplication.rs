@@ -32,18 +32,12 @@ use crate::arguments::{
     CACHE_PERSISTENCE, CACHE_SIZE, CACHE_TTL, DEDUPLICATION_HEADER, MAX_EXPIRY_MS, MESSAGE_DEDUPLICATION,
     assert_equivalent, whole_or_text,
 };
-use crate::bounds::{DEDUPLICATION_SINCE, MAX_CACHE_SIZE};
-use crate::context::Context;
+use crate::bounds::MAX_CACHE_SIZE;
 use crate::error::{Failure, precondition_failed};
 
 /// Validates the arguments and returns whether they enable deduplication. `kind` is `None` for a queue. `object` names
 /// the queue or exchange in errors, such as `queue 'q' in vhost '/'`.
-pub(crate) fn deduplicates(
-    cx: &Context,
-    kind: Option<ExchangeKind>,
-    table: &FieldTable,
-    object: &str,
-) -> Result<bool, Failure> {
+pub(crate) fn deduplicates(kind: Option<ExchangeKind>, table: &FieldTable, object: &str) -> Result<bool, Failure> {
     let invalid = |name: &str, why: String| precondition_failed(format!("invalid arg '{name}' for {object}: {why}"));
     let by_kind = kind == Some(ExchangeKind::MessageDeduplication);
     let asked = match table.get(MESSAGE_DEDUPLICATION) {
@@ -54,11 +48,6 @@ pub(crate) fn deduplicates(
     };
     if !by_kind && !asked {
         return Ok(false);
-    }
-    if cx.cluster_version < DEDUPLICATION_SINCE {
-        let what = if by_kind { "type" } else { MESSAGE_DEDUPLICATION };
-        let why = format!("deduplication needs cluster version {DEDUPLICATION_SINCE}; upgrade all replicas first");
-        return Err(invalid(what, why));
     }
     let number = |name, most: u64, what: &str| match table.get(name) {
         None => Ok(None),

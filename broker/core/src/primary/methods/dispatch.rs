@@ -17,7 +17,7 @@ use crate::primary::methods::consume::ConsumeRequest;
 use crate::primary::methods::declare::{ExchangeRequest, QueueRequest};
 use crate::primary::methods::extensions::attaches_link;
 use crate::primary::methods::lookup::{exchange_named, refuse_default_exchange};
-use crate::request::session::ChannelRequest;
+use crate::session_request::ChannelRequest;
 
 impl Primary {
     pub(in crate::primary) fn execute(&mut self, origin: Origin, command: Command, out: &mut Outputs) {

@@ -5,31 +5,15 @@
 use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::{ExchangeKind, ExchangeSpec, ShortStr};
 
-use crate::bounds::{EXTENDED_EXCHANGES_SINCE, EXTENDED_RECORDS_SINCE};
-use crate::context::Context;
 use crate::error::{self, Failure, precondition_failed};
 use crate::routing::consistent_hash::HashInput;
 use crate::routing::delay::{DELAYED_TYPE, MAX_DELAYED};
 
 /// `object` names the exchange in errors, such as `exchange 'x' in vhost '/'`.
-pub(super) fn check_exchange_type(
-    cx: &Context,
-    spec: &ExchangeSpec,
-    table: &FieldTable,
-    object: &str,
-) -> Result<(), Failure> {
+pub(super) fn check_exchange_type(spec: &ExchangeSpec, table: &FieldTable, object: &str) -> Result<(), Failure> {
     let (kind, is_modulus): (ExchangeKind, bool) = (spec.kind, spec.kind.is_modulus_hash(&spec.arguments));
     if !matches!(kind, ExchangeKind::ConsistentHash | ExchangeKind::DelayedMessage) {
         return Ok(());
-    }
-    let since: u32 = if is_modulus { EXTENDED_RECORDS_SINCE } else { EXTENDED_EXCHANGES_SINCE };
-    if cx.cluster_version < since {
-        return Err(precondition_failed(format!(
-            "{object}: type '{}' needs cluster version {since}, and this cluster is at version {}; \
-             upgrade all replicas first",
-            kind.declaration(&spec.arguments).0,
-            cx.cluster_version
-        )));
     }
     let is_invalid = |limit: &FieldValue| limit.as_int().is_none_or(|limit| limit < 0);
     if kind == ExchangeKind::DelayedMessage && table.get(MAX_DELAYED).is_some_and(is_invalid) {

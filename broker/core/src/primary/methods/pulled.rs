@@ -6,7 +6,6 @@
 use understudy_protocol::{FieldValue, Properties};
 use understudy_record::{Deferral, Message, ShortStr, VhostRole};
 
-use crate::bounds::EXTENDED_RECORDS_SINCE;
 use crate::command::Publish;
 use crate::effect::Outputs;
 use crate::error::Failure;
@@ -62,10 +61,7 @@ impl Primary {
             self.state.write_requeue(id, vec![index], out);
         }
         // With delayed retry, only the requeues in a deferral count.
-        let queue = self
-            .state
-            .queue(id)
-            .filter(|it| it.rules.retry.is_some() && self.cx.cluster_version >= EXTENDED_RECORDS_SINCE);
+        let queue = self.state.queue(id).filter(|it| it.rules.retry.is_some());
         if let Some(failures) = queue.and_then(|it| Some(it.entry(index)?.delivery_count)).filter(|count| *count > 0) {
             self.state.write_deferrals(id, &[Deferral { message: index, due_ms: 0, failures }], false, out);
         }

@@ -12,7 +12,7 @@ use crate::primary::connections::origin::{Caller, Origin};
 use crate::primary::features::removals::Removal;
 use crate::primary::methods::lookup::amqp_count;
 use crate::queue::Queue;
-use crate::spread::SpreadObject;
+use crate::spread_object::SpreadObject;
 
 impl Primary {
     /// Returns the number of messages, including those of earlier slices. The reply waits for the whole log, even if nothing

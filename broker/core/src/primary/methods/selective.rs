@@ -9,7 +9,7 @@
 //!
 //! An exchange has no messages, so for it `configuration` equals `all`. An exclusive queue is `none` unless a session
 //! owns it: it ends with its connection, which ends with the primary. Without the argument, the policy in force at the declaration
-//! applies, or else the cluster's default. Below [`SELECTIVE_REPLICATION_SINCE`] everything is `all`.
+//! applies, or else the cluster's default.
 //!
 //! An unreplicated message is only in the primary's log. Each backup's log has a small placeholder at the same index
 //! ([`Record::for_followers`](understudy_record::Record::for_followers)), so positions are the same everywhere, and
@@ -28,7 +28,6 @@ use understudy_protocol::{FieldTable, FieldValue, Properties};
 use understudy_record::Replicate;
 
 use crate::arguments::{REPLICATE, replicate_named};
-use crate::bounds::{SELECTIVE_REPLICATION_SINCE, UNREPLICATED_MESSAGES_SINCE};
 use crate::context::Context;
 use crate::error::{Failure, precondition_failed};
 use crate::policy::selection::Settings;
@@ -43,9 +42,8 @@ pub(crate) fn replication(
     settings: Settings<'_>,
     object: &str,
 ) -> Result<Replicate, Failure> {
-    let known = cx.cluster_version >= SELECTIVE_REPLICATION_SINCE;
     let Some(value) = table.get(REPLICATE) else {
-        return Ok(if known { settings.replicate().unwrap_or(cx.default_replication) } else { Replicate::All });
+        return Ok(settings.replicate().unwrap_or(cx.default_replication));
     };
     let invalid = |why: String| precondition_failed(format!("invalid arg '{REPLICATE}' for {object}: {why}"));
     let wanted = match value.as_str() {
@@ -56,23 +54,11 @@ pub(crate) fn replication(
             return Err(invalid(format!("type {}; expected all, configuration or none", value.type_name())));
         }
     };
-    if wanted != Replicate::All && !known {
-        return Err(invalid(format!(
-            "selective replication needs cluster version {SELECTIVE_REPLICATION_SINCE}; upgrade all replicas first"
-        )));
-    }
     Ok(wanted)
 }
 
-pub(crate) fn replication_of_exclusive(cx: &Context) -> Replicate {
-    if cx.cluster_version >= SELECTIVE_REPLICATION_SINCE { Replicate::Nothing } else { Replicate::All }
-}
-
 /// Whether the message's header asks for replication. `None` without the header.
-pub(super) fn requested_replication(properties: &Properties, cx: &Context) -> Result<Option<bool>, Failure> {
-    if cx.cluster_version < UNREPLICATED_MESSAGES_SINCE {
-        return Ok(None);
-    }
+pub(super) fn requested_replication(properties: &Properties) -> Result<Option<bool>, Failure> {
     // Searching for the name is much cheaper than decoding the headers.
     let is_name = |bytes: &[u8]| bytes.starts_with(b"x-") && bytes == REPLICATE.as_bytes();
     if !properties.has_headers() || !properties.as_bytes().windows(REPLICATE.len()).any(is_name) {
@@ -95,9 +81,7 @@ pub(super) fn is_unreplicated(routed: &RoutedMessage, requested: Option<bool>, s
     let is_wanted = requested.map_or_else(|| !cx.replicates_transient && is_transient(routed, state), |it| !it);
     // The parts of a large message are on the backups already. Deduplication keys are replicated, and must not outlive their
     // message: they would make its next publish a duplicate.
-    let is_possible = || {
-        cx.cluster_version >= UNREPLICATED_MESSAGES_SINCE && routed.message.parts.is_none() && routed.seen.is_empty()
-    };
+    let is_possible = || routed.message.parts.is_none() && routed.seen.is_empty();
     // A replicated exclusive queue belongs to a session, which is promised its messages and direct replies after a failover.
     let needs_replica = |queue: &Queue| {
         let is_required = queue.keys.is_some() || queue.is_internal() || queue.spec.exclusive || queue.is_stream();

@@ -270,7 +270,7 @@ impl Primary {
         let replicate =
             replication(&self.cx, &table, self.state.policies_for(vhost, Target::of_queue(&table), &name), &object)?;
         let replicate = self.spread_replication(vhost, replicate, &table)?;
-        let deduplicates = deduplicates(&self.cx, None, &table, &object)?;
+        let deduplicates = deduplicates(None, &table, &object)?;
         let spec = QueueSpec { name, durable, exclusive, auto_delete, replicate, deduplicates, arguments };
         self.check_spread_queue(vhost, &spec, &table)?;
         self.check_new_queue(vhost, Some(by), &spec.name, &table, &object)?;
@@ -295,10 +295,10 @@ impl Primary {
         let replicate =
             replication(&self.cx, &table, self.state.policies_for(vhost, Target::Exchange, &name), &object)?;
         let replicate = self.spread_replication(vhost, replicate, &table)?;
-        let deduplicates = deduplicates(&self.cx, Some(routing_kind(kind, &arguments)), &table, &object)?;
+        let deduplicates = deduplicates(Some(routing_kind(kind, &arguments)), &table, &object)?;
         let spec = ExchangeSpec { name, kind, durable, auto_delete, internal, replicate, deduplicates, arguments };
         self.check_spread_exchange(vhost, &spec)?;
-        check_exchange_type(&self.cx, &spec, &table, &object)?;
+        check_exchange_type(&spec, &table, &object)?;
         arguments::check_exchange_name(ALTERNATE_EXCHANGE, &table, &object)?;
         let (ExchangeSpec { name, arguments, .. }, vhost) = (spec, here.name().clone());
         Ok(Some(AdminCommand::DeclareExchange { vhost, name, kind, durable, auto_delete, internal, arguments }))

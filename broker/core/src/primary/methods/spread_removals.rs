@@ -14,7 +14,8 @@ use crate::primary::connections::origin::{Caller, Origin};
 use crate::primary::methods::lookup::refuse_default_exchange;
 use crate::queue::Queue;
 use crate::routing::exchange::FAILOVER;
-use crate::spread::{SpreadObject, SpreadStep};
+use crate::spread::SpreadStep;
+use crate::spread_object::SpreadObject;
 
 impl Primary {
     /// The step that removes what the command names. `None` if the command removes nothing.

@@ -7,11 +7,11 @@ use understudy_protocol::stream::{
 };
 use understudy_protocol::{FieldTable, FieldValue};
 use understudy_record::stream::StoredOffset;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{QueueId, QueueSpec, ShortStr};
 
 use crate::arguments;
-use crate::bounds::{EXTENDED_RECORDS_SINCE, MAX_STORED_OFFSETS, STREAMS_SINCE};
+use crate::bounds::MAX_STORED_OFFSETS;
 use crate::effect::Outputs;
 use crate::error::{self, Failure, not_implemented, precondition_failed};
 use crate::primary::Primary;
@@ -23,10 +23,6 @@ use crate::queue::stream::Stream;
 
 impl Primary {
     pub(super) fn check_new_stream(&self, spec: &QueueSpec, table: &FieldTable, object: &str) -> Result<(), Failure> {
-        if self.cx.cluster_version < STREAMS_SINCE {
-            let cause = format!("streams need cluster version {STREAMS_SINCE}; upgrade all replicas first");
-            return Err(not_implemented(format!("{object}: {cause}")));
-        }
         if spec.name.as_bytes().starts_with(SERVER_NAMED.as_bytes()) {
             return Err(precondition_failed("Cannot declare a server-named queue for type rabbit_stream_queue"));
         }
@@ -148,10 +144,7 @@ impl Primary {
 
     /// For a stored offset that is created now. It is never `u32::MAX`, which marks the announcement of a reader's position.
     pub(in crate::primary) fn new_generation(&self) -> u32 {
-        match self.cx.cluster_version >= EXTENDED_RECORDS_SINCE {
-            true => 1 + (self.state.last_index().0 % u64::from(u32::MAX - 1)) as u32,
-            false => 0,
-        }
+        1 + (self.state.last_index().0 % u64::from(u32::MAX - 1)) as u32
     }
 }
 
@@ -198,7 +191,7 @@ fn restored_position(
 ) -> Result<ReaderPosition, Failure> {
     let start = || arguments.get("start").and_then(arguments::whole_or_text);
     match ReaderPosition::of_arguments(arguments) {
-        Some(it) if ExtraVariant::ReaderResolvesAgain.is_enabled() && start() == Some(it.offset) => Ok(requested),
+        Some(it) if is_broken(Variant::ReaderResolvesAgain) && start() == Some(it.offset) => Ok(requested),
         Some(it) if it.offset <= stream.next_offset().max(requested.offset) => Ok(it),
         Some(_) => Err(precondition_failed(format!("stream {object} has lost messages that this consumer has read"))),
         None => Err(precondition_failed(format!("no position in stream {object}; upgrade the gateway or the library"))),

@@ -21,7 +21,8 @@ use crate::primary::connections::admission;
 use crate::primary::connections::origin::{Caller, Origin};
 use crate::primary::features::unused::SERVER_NAMED;
 use crate::queue::Queue;
-use crate::spread::{FragmentUse, SpreadObject, SpreadStep};
+use crate::spread::{FragmentUse, SpreadStep};
+use crate::spread_object::SpreadObject;
 
 impl Primary {
     /// Of the temporary queues that this set uses or has abandoned. Visits all queues of spread virtual hosts.

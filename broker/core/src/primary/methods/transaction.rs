@@ -17,7 +17,7 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{DeathReason as Reason, Index, Message, OutcomeKind, QueueId, Record, Rejection, VhostId};
 
 use crate::balance::Departure;
-use crate::bounds::{MAX_LETTER_WORK, REJECTIONS_SINCE, TRANSACTIONS_SINCE};
+use crate::bounds::MAX_LETTER_WORK;
 use crate::command::is_reply_queue;
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{self, Failure, precondition_failed};
@@ -48,11 +48,6 @@ pub(in crate::primary) struct Outcome {
 
 impl Primary {
     pub(super) fn select_transactions(&mut self, origin: Origin, out: &mut Outputs) -> Result<(), Failure> {
-        if self.cx.cluster_version < TRANSACTIONS_SINCE {
-            return Err(error::not_implemented(format!(
-                "transactions need cluster version {TRANSACTIONS_SINCE}; upgrade all replicas first"
-            )));
-        }
         self.transactions.select(self.connections.channel(origin))?;
         // A commit must not appear to settle a message that a timeout has requeued.
         self.connections.channel(origin).deliveries.set_revoked(DeliveryTag(0));
@@ -314,9 +309,7 @@ impl Primary {
                 self.dead_letters.add(id, index, reason);
                 let rejection =
                     Rejection { queue: id, message: index, at_delivery_limit: reason == Reason::DeliveryLimit };
-                outcome.rejections.extend(
-                    (queue.needs_rejection(index) && self.cx.cluster_version >= REJECTIONS_SINCE).then_some(rejection),
-                );
+                outcome.rejections.extend(queue.needs_rejection(index).then_some(rejection));
                 continue;
             };
             copies += letters.iter().map(|letter| letter.targets.len()).sum::<usize>();

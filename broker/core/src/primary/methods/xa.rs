@@ -10,13 +10,12 @@ use understudy_protocol::extension::Answer as ExtensionAnswer;
 use understudy_protocol::stream::offset_of_index;
 use understudy_protocol::xa::{RECOVERED_PER_ANSWER, XaAnswer, XaCode, XaRequest, Xid};
 use understudy_record::branch::{BranchSpec, Decision, SettlementKind};
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, OutcomeKind, Record, ShortStr, VhostId};
 
 use super::transaction::full_queue;
 use crate::bounds::{
-    BRANCHES_SINCE, DEFAULT_BRANCH_TIMEOUT, MAX_BRANCH_MEMORY_BYTES, MAX_BRANCH_PART_BYTES, MAX_BRANCHES,
-    MAX_TRANSACTION_MESSAGES,
+    DEFAULT_BRANCH_TIMEOUT, MAX_BRANCH_MEMORY_BYTES, MAX_BRANCH_PART_BYTES, MAX_BRANCHES, MAX_TRANSACTION_MESSAGES,
 };
 use crate::effect::{EffectKind, Outputs};
 use crate::error::{Failure, precondition_failed};
@@ -54,7 +53,7 @@ impl Primary {
         self.state.write_armed_stamp(out);
         self.dead_letters.assign_rejections(origin);
         let barrier = self.state.write_barrier(out);
-        let gate = if is_prepare && ExtraVariant::PrepareOkAtOnce.is_enabled() { Index(0) } else { barrier };
+        let gate = if is_prepare && is_broken(Variant::PrepareOkAtOnce) { Index(0) } else { barrier };
         let answer = Answer::Known(EffectKind::answer(ExtensionAnswer::Xa(answer)));
         self.push_reply(origin, Reply { confirmable: true, ..Reply::after(gate, answer) }, out);
         Ok(())
@@ -166,9 +165,7 @@ impl Primary {
     /// Refuses what a later commit could not guarantee. A commit in one phase has the same rules, because the application does
     /// not choose it.
     fn check_content(&self, vhost: VhostId, transaction: &Transaction) -> Result<(), String> {
-        if self.cx.cluster_version < BRANCHES_SINCE {
-            return Err(format!("XA needs cluster version {BRANCHES_SINCE}; upgrade all replicas first"));
-        } else if let Some(refusal) = &transaction.refusal {
+        if let Some(refusal) = &transaction.refusal {
             return Err(refusal.text());
         } else if self.state.vhost(vhost).is_spread() {
             return Err("a spread virtual host does not support XA; use one that a single set serves".to_owned());
@@ -207,7 +204,7 @@ impl Primary {
             _ if offset_of_index(index).is_some() => {
                 Err("a rollback cannot return the message of a stream; read streams outside XA".to_owned())
             }
-            None if ExtraVariant::PrepareLostDeliveries.is_enabled() => Ok(()),
+            None if is_broken(Variant::PrepareLostDeliveries) => Ok(()),
             None => Err("one of its deliveries has been requeued or deleted; receive the message again".to_owned()),
             Some((queue, entry)) if !queue.is_replicated() || entry.is_unreplicated() => {
                 Err(format!("a message from queue '{}' is unreplicated; consume it without XA", queue.spec.name))

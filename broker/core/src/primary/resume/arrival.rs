@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use understudy_protocol::{DeliveryId, Relocation};
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, Outcome, QueueId, Record, SessionChange, SessionId, Stamp, VhostId};
 
 use crate::bounds::{MAX_OUTCOMES, MAX_SESSION_OUTCOMES, MAX_SESSION_QUEUES, MAX_SESSION_TIMEOUT, MAX_SESSIONS};
@@ -134,7 +134,7 @@ impl Primary {
                 self.state.write(Record::Session(SessionChange::Use { session, queue }), out);
             }
             Record::Session(SessionChange::Stamp(Stamp { sequence, outcomes, .. })) if sequence < MAX_NUMBER => {
-                let sequence = if ExtraVariant::CarryWithoutStamp.is_enabled() { 0 } else { sequence };
+                let sequence = if is_broken(Variant::CarryWithoutStamp) { 0 } else { sequence };
                 self.add_outcomes(session, import, sequence, outcomes, out);
             }
             Record::Requeue { queue: source, messages }
@@ -160,7 +160,7 @@ impl Primary {
                 self.add_outcomes(session, import, sequence, relocation, out);
                 self.passports
                     .set_deliveries(session, Some(relocated.iter().map(|(_, to)| (to.queue, to.index)).collect()));
-                if !ExtraVariant::ArriveWithoutHold.is_enabled() {
+                if !is_broken(Variant::ArriveWithoutHold) {
                     self.hold_queues(session);
                 }
                 self.own_exclusive_queues(session, NOBODY);

@@ -6,7 +6,7 @@ use understudy_protocol::{ChannelId, MethodId};
 use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, Record, SessionChange, SessionId, SessionKey, VhostId};
 
-use crate::bounds::{MAX_SESSION_TIMEOUT, MAX_SESSIONS, SESSIONS_SINCE};
+use crate::bounds::{MAX_SESSION_TIMEOUT, MAX_SESSIONS};
 use crate::command::{Attach, ConnectionId, ConnectionInfo};
 use crate::effect::{EffectKind, Outputs, REPLACED, SessionEffect};
 use crate::error::{self, Failure, not_allowed};
@@ -164,11 +164,6 @@ impl Primary {
     }
 
     fn check_attach(&self, connection: &Connection, attach: &Attach) -> Result<(), Failure> {
-        if self.cx.cluster_version < SESSIONS_SINCE {
-            return Err(error::not_implemented(format!(
-                "sessions need cluster version {SESSIONS_SINCE}; upgrade all replicas first"
-            )));
-        }
         if connection.attachment.is_some() || !connection.channels().is_empty() {
             return Err(not_allowed("session.attach must be the first method after connection.open"));
         }

@@ -5,14 +5,14 @@ use understudy_record::{OutcomeKind, QueueId};
 
 use crate::bounds::{MAX_OUTCOMES, MAX_SESSION_OUTCOMES};
 use crate::command::{Command, ConnectionId, is_reply_queue};
-use crate::compat::session::session_request;
 use crate::effect::{Outputs, SessionEffect};
 use crate::error::{self, Failure, method_id, not_allowed};
 use crate::primary::Primary;
 use crate::primary::connections::connection::Connection;
 use crate::primary::connections::origin::{Caller, Origin};
 use crate::primary::connections::rules::ClientRules;
-use crate::request::session::{ChannelRequest, SessionRequest};
+use crate::session_request::{ChannelRequest, SessionRequest};
+use crate::wire_format::session::session_request;
 
 /// Far more than a session can reach, and far from overflowing.
 pub(super) const MAX_NUMBER: u64 = 1 << 62;

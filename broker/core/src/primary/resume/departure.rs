@@ -44,15 +44,9 @@ impl Primary {
     }
 
     /// Closes the connections of the sessions that move, and ends those without a connection that do not. The caller closes the
-    /// remaining connections. `carries`: the target takes sessions.
-    pub(in crate::primary) fn pause_sessions(
-        &mut self,
-        vhost: VhostId,
-        carries: bool,
-        failure: &Failure,
-        out: &mut Outputs,
-    ) {
-        for session in self.state.session_table().ids().into_iter().filter(|_| carries) {
+    /// remaining connections.
+    pub(in crate::primary) fn pause_sessions(&mut self, vhost: VhostId, failure: &Failure, out: &mut Outputs) {
+        for session in self.state.session_table().ids() {
             let Some(id) = self.sessions.connection_of(session).filter(|_| self.may_leave(session, vhost)) else {
                 continue;
             };
@@ -65,7 +59,6 @@ impl Primary {
         }
         for session in self.unconnected_sessions(vhost) {
             let cause = match self.passports.get(session).and_then(|passport| passport.deliveries.as_ref()) {
-                _ if !carries => "the target's release does not take sessions".to_owned(),
                 None => "it has not resumed since the primary changed".to_owned(),
                 Some(deliveries) if deliveries.len() > Relocation::MAX_DELIVERIES => {
                     format!("it has more than {} unsettled deliveries", Relocation::MAX_DELIVERIES)

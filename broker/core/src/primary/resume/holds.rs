@@ -7,7 +7,6 @@ use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{QueueId, SessionId, ShortStr};
 
 use crate::command::Command;
-use crate::compat::session::extension_in;
 use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::connections::origin::Origin;
@@ -15,6 +14,7 @@ use crate::queue::Queue;
 use crate::routing::batch::RoutingBatch;
 use crate::routing::cc_bcc;
 use crate::routing::exchange::Routed;
+use crate::wire_format::session::extension_in;
 
 impl Primary {
     /// Whether the command's result would depend on messages that a session may still claim, or that are not examined yet.

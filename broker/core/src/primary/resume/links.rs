@@ -17,7 +17,7 @@ use crate::primary::connections::connection::Connection;
 use crate::primary::connections::origin::Origin;
 use crate::primary::resume::pulls::RECEIPTS_PER_RECORD;
 use crate::primary::sessions::keys::native_key;
-use crate::request::session::SessionRequest;
+use crate::session_request::SessionRequest;
 use crate::state::link_key::LinkEnd;
 
 impl Primary {

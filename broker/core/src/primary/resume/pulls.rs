@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use understudy_protocol::pull::PullSession;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, QueueId, SessionId, SessionKey, VhostId};
 
 use crate::command::{Attach, Restore};
@@ -15,7 +15,7 @@ use crate::effect::Outputs;
 use crate::error::{Failure, not_allowed};
 use crate::primary::Primary;
 use crate::primary::connections::origin::Caller;
-use crate::request::session::SessionRequest;
+use crate::session_request::SessionRequest;
 use crate::state::pull_key::PullKey;
 
 /// Fewer obsolete receipts than this are dropped with the next one, instead of by a record of their own.
@@ -71,9 +71,7 @@ impl Primary {
         match &mut request {
             SessionRequest::Restore(Restore::Claims { claims, .. }) if key.is_destination => {
                 attachment.next_receipt = claims.first().map(|claim| claim.delivery);
-                if let Some(early) =
-                    attachment.next_receipt.take_if(|_| ExtraVariant::ReceiptBeforeMessage.is_enabled())
-                {
+                if let Some(early) = attachment.next_receipt.take_if(|_| is_broken(Variant::ReceiptBeforeMessage)) {
                     self.state.arm_stamp(attachment.receipt_stamp(early));
                     self.state.write_armed_stamp(out);
                 }

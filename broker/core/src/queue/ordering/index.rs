@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hasher};
 
 use hashbrown::HashMap;
 use understudy_record::Index;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 
 use super::owners::Owners;
 use super::{Rank, Taker};
@@ -72,8 +72,7 @@ impl Key {
 
     /// `None` occupies the key for nobody.
     fn occupy(&mut self, taker: Option<Taker>) -> Use {
-        let taker =
-            taker.filter(|it| self.held == 0 || self.holder == *it || ExtraVariant::IgnoreKeyHolder.is_enabled());
+        let taker = taker.filter(|it| self.held == 0 || self.holder == *it || is_broken(Variant::IgnoreKeyHolder));
         let used: Use = taker.map_or(Use::Blocking, |_| Use::Held);
         self.holder = taker.unwrap_or(self.holder);
         *self.count(used) += 1;
@@ -86,9 +85,7 @@ impl Key {
             _ if self.blocking > 0 => Taker::NOBODY,
             Mode::Serial => holder.map_or(Taker::ANY, |_| Taker::NOBODY),
             Mode::Consumer => match (holder, owner()) {
-                (Some(holder), Some(owner)) if holder != owner && !ExtraVariant::IgnoreKeyHolder.is_enabled() => {
-                    Taker::NOBODY
-                }
+                (Some(holder), Some(owner)) if holder != owner && !is_broken(Variant::IgnoreKeyHolder) => Taker::NOBODY,
                 (holder, owner) => owner.or(holder).unwrap_or(Taker::ANY),
             },
         }
@@ -195,7 +192,7 @@ impl KeyIndex {
 
     /// Names the record of the latest removals. Returns whether there were any.
     pub(super) fn stamp(&mut self, record: Index) -> bool {
-        let record: Index = if ExtraVariant::FreeKeyBeforeCommit.is_enabled() { Index(0) } else { record };
+        let record: Index = if is_broken(Variant::FreeKeyBeforeCommit) { Index(0) } else { record };
         let unstamped = self.departed.iter_mut().rev().take_while(|(record, ..)| record.is_none());
         unstamped.map(|departed| departed.0 = Some(record)).count() > 0
     }

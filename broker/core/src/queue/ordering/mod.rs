@@ -5,7 +5,7 @@ mod index;
 mod owners;
 
 use hashbrown::HashMap;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, Message};
 
 use self::index::KeyIndex;
@@ -129,7 +129,7 @@ impl Queue {
             let Some((key, _)) = lane.entries.next_after(ordering.examined(priority).0) else { continue };
             // It may be handed out, and occupy any key.
             if key <= lane.cursor
-                && !(ExtraVariant::DeliverBeforeScan.is_enabled() && ordering.index.next_for(taker).is_some())
+                && !(is_broken(Variant::DeliverBeforeScan) && ordering.index.next_for(taker).is_some())
             {
                 return Some(Next::Examine(Index(key)));
             }
@@ -157,7 +157,7 @@ impl Queue {
     pub(crate) fn examine(&mut self, index: Index, message: &Message) {
         let Some((rules, entry)) = self.rules.ordering.as_deref().zip(self.entry(index)) else { return };
         let (key, bytes, is_ready) = (rules.key_of(message), entry.memory_bytes(), self.is_ready(index));
-        let is_overtaken: bool = ExtraVariant::OvertakeDeferred.is_enabled() && self.is_waiting(index);
+        let is_overtaken: bool = is_broken(Variant::OvertakeDeferred) && self.is_waiting(index);
         let rank: Rank = Rank::new(self.priority_of(index), index);
         let Some(ordering) = self.ordering.as_deref_mut() else { return };
         let priority: usize = rank.priority().into();
@@ -282,7 +282,7 @@ impl Ordering {
         let (messages, bytes): (usize, u64) = self.index.ready();
         messages >= MAX_SCANNED_MESSAGES
             || bytes >= MAX_SCANNED_BYTES
-            || messages > 0 && ExtraVariant::StopAtBlockedKey.is_enabled()
+            || messages > 0 && is_broken(Variant::StopAtBlockedKey)
     }
 
     pub(super) fn note_purged(&mut self, index: Index) {

@@ -133,7 +133,14 @@ pub(crate) fn describe_record(record: &Record) -> String {
         Record::Session(change) => format!("{change:?}"),
         Record::MarksBegin { unmarked_up_to } => format!("marks begin above {unmarked_up_to}"),
         Record::Consumed { queue } => format!("consumed #{queue}"),
-        _ if let Some(record) = record.extended() => format!("{record:?}"),
+        Record::Deadlines { .. }
+        | Record::QueueKey { .. }
+        | Record::KeyHorizon { .. }
+        | Record::Displaced { .. }
+        | Record::SealClaimant { .. }
+        | Record::Annotations { .. }
+        | Record::Refusers { .. }
+        | Record::Defer { .. } => format!("{record:?}"),
         Record::Branch(record) => format!("branch {record:?}"),
         Record::Stream(record) => format!("stream {}: {:?}", record.queue, record.change),
         Record::Retain { queue, messages } => {

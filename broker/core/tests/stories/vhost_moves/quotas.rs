@@ -22,7 +22,7 @@ fn a_move_revives_no_dropped_key_and_its_stand_ins_expire() {
     let mut pair = pair();
     pair.a.say(1, 1, cache("c", "all")).say(1, 1, keyed(0..3));
     for set in [&mut pair.a, &mut pair.b] {
-        set.administer([quota(MEMORY, "0")]).core.set_cluster_version(6);
+        set.administer([quota(MEMORY, "0")]);
     }
     pair.wait(1000);
     assert_eq!(pair.a.core.remembered_keys(), 0);

@@ -79,7 +79,7 @@ fn cancel() -> AdminCommand {
 }
 
 fn disconnect_anna() -> AdminCommand {
-    AdminCommand::disconnect_user(short("anna"), "leaked".into())
+    AdminCommand::DisconnectUser { user: short("anna"), reason: "leaked".into() }
 }
 
 #[test]
@@ -144,22 +144,6 @@ fn the_pause_waits_the_grace_period_for_the_sessions_of_an_earlier_primary() {
 fn the_session_of_an_older_client_ends() {
     let mut pair = with_session(2);
     pair.start().finish();
-    assert_eq!((pair.a.core.sessions(), pair.b.core.sessions(), size(&pair.b)), ((0, 0), (0, 0), (1, 2)));
-}
-
-#[test]
-fn an_older_target_gets_no_sessions() {
-    let mut pair = with_session(MOVABLE);
-    let has_session = |request: &TransferRequest| {
-        let is_of_session = |it: &TransferRecord| matches!(it.record, Record::Session(_));
-        matches!(&request.step, TransferStep::Records(records) if records.iter().any(is_of_session))
-    };
-    assert!(has_session(&pair.start().steps(1).step().unwrap()));
-    let refusal = "the target cannot apply what the source sent: a record that does not belong in a move";
-    pair.answer = pair.answer.take().map(|(ticket, _)| (ticket, Err(refusal.to_owned())));
-    assert!(pair.step().is_none());
-    assert_eq!(pair.a.core.sessions(), (1, 0));
-    assert!(!std::iter::from_fn(|| pair.step()).any(|request| has_session(&request)));
     assert_eq!((pair.a.core.sessions(), pair.b.core.sessions(), size(&pair.b)), ((0, 0), (0, 0), (1, 2)));
 }
 

@@ -1,7 +1,5 @@
 //! Streams keep their offsets in a move.
 
-use understudy_core::STREAMS_SINCE;
-
 use super::*;
 use crate::streams::{append, bounds, declare_stream, named, read, subscribe};
 
@@ -9,7 +7,6 @@ use crate::streams::{append, bounds, declare_stream, named, read, subscribe};
 fn a_stream_is_packed_and_shortened_during_the_copy() {
     for (waited_ms, first) in [(0, 0), (6000, 10), (11_000, 37)] {
         let mut pair = pair();
-        pair.b.core.set_cluster_version(STREAMS_SINCE);
         declare_stream(&mut pair.a, &[("x-max-age", text_value("10s"))]);
         append(&mut pair.a, 0..15);
         pair.a.say(2, 1, [qos(15, false), subscribe(&named())]).say(2, 1, [ack_to(12)]);
@@ -22,12 +19,4 @@ fn a_stream_is_packed_and_shortened_during_the_copy() {
         assert_eq!(read(&mut pair.b, &named()), Vec::from_iter(first.max(12)..50));
         assert_eq!(bounds(&pair.b.wait(11_000).core), 50..50);
     }
-}
-
-#[test]
-fn a_target_below_version_5_refuses_a_stream() {
-    let mut pair = pair();
-    declare_stream(&mut pair.a, &[]);
-    assert!(pair.start().steps(2).step().is_none());
-    assert!(pair.a.core.move_status().unwrap().problem.unwrap().contains("streams need cluster version 5"));
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use understudy_journal::{Journal, OpenError, Options, Recovery, Storage};
+use understudy_record::version::ClusterVersion;
 use understudy_record::{
     BasePiece, Epoch, Frame, FrameKind, Index, Message, Position, QueueId, Record, ShortStr, StoreId,
 };
@@ -11,7 +12,12 @@ use understudy_record::{
 pub(crate) const STORE: StoreId = StoreId(0x5707e);
 
 /// Small, so that a few records fill a segment.
-pub(crate) const SMALL: Options = Options { segment_bytes: 1500, retain_bytes: 0, retain_for_followers_bytes: 0 };
+pub(crate) const SMALL: Options = Options {
+    segment_bytes: 1500,
+    retain_bytes: 0,
+    retain_for_followers_bytes: 0,
+    newest_version: ClusterVersion::NEWEST,
+};
 
 pub(crate) fn position(epoch: u64, index: u64) -> Position {
     Position::new(Epoch(epoch), Index(index))

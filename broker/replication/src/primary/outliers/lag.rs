@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Identity, Index};
 
 use super::Outliers;
@@ -34,7 +34,7 @@ impl Primary {
                     self.config.min_in_sync > 1 && self.needs_outlier(identity),
                 )
         };
-        let lagging = self.followers.iter().find(lags).filter(|_| !ExtraVariant::KeepLogForOutlier.is_enabled());
+        let lagging = self.followers.iter().find(lags).filter(|_| !is_broken(Variant::KeepLogForOutlier));
         let Some((&stream, follower)) = lagging else { return };
         for replica in &mut self.outliers.replicas {
             replica.skips_log |= replica.identity == follower.identity;

@@ -22,7 +22,6 @@ fn setup() -> [Request; 2] {
 /// The client gets a message that has the annotation `x-opt-a`.
 fn receive(pair: &mut Pair) {
     let faults = std::mem::take(&mut pair.faults);
-    pair.core.set_cluster_version(6);
     let annotations = MessageAnnotations::builder().insert("x-opt-a", 0).build();
     let message = Message::builder().message_annotations(annotations).value("m").build();
     pair.tell(1, [sender(1, "q"), transfer(1, 0, None, serde_amqp::to_vec(&Serializable(message)).unwrap())]);
@@ -86,12 +85,4 @@ fn their_names_may_be_strings() {
     body[symbol] = 0xa1;
     pair.peer(1).send_raw(0, &body);
     assert_eq!(pair.tell(1, []), "1 is m a=Int(1) after 1");
-}
-
-#[test]
-fn below_cluster_version_6_only_the_primary_keeps_them() {
-    let pair = &mut start(&queue_with("m"));
-    pair.tell(1, [receiver(0, "q"), allow(0, 9)]);
-    assert_eq!(pair.tell(1, [dispose(0, modified(true, false, "x-opt-a", 1), true)]), "1 is m a=Int(1) after 1");
-    assert!(pair.log.iter().all(|record| record.extended().is_none()));
 }

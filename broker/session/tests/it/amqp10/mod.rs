@@ -29,7 +29,6 @@ const RELEASED: DeliveryState = DeliveryState::Released(Released {});
 /// Client 0 uses AMQP 0-9-1, and sends `setup` without faults. Client 1 uses AMQP 1.0.
 fn prepare(pair: &mut Pair, setup: &[Request]) {
     let faults = std::mem::take(&mut pair.faults);
-    pair.core.set_cluster_version(understudy_core::STREAMS_SINCE);
     pair.add_translated_client();
     pair.say(0, 1, setup.iter().cloned());
     pair.faults = faults;

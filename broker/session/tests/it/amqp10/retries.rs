@@ -10,7 +10,6 @@ use super::*;
 
 fn started(arguments: FieldTable) -> Pair {
     let mut pair = start(&[]);
-    pair.core.set_cluster_version(6);
     pair.say(0, 1, [declare_with("q", arguments)]);
     pair
 }

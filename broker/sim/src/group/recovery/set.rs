@@ -7,7 +7,6 @@ use rand::rngs::StdRng;
 use understudy_core::{AdminCommand, Core, Outputs};
 use understudy_group::{GroupState, Tenure};
 use understudy_node::{AdminOutcomes, AdminReply};
-use understudy_record::version::VersionRange;
 use understudy_record::{Epoch, Index, LogId, Record};
 
 use crate::group::SETS;
@@ -187,7 +186,6 @@ impl Cluster for Set {
 
 fn replay(records: &[Record]) -> Result<Core, String> {
     let mut core = Core::new(0);
-    core.set_cluster_version(VersionRange::OWN.newest.0);
     for (index, record) in (1..).zip(records) {
         core.apply(Index(index), record).map_err(|error| format!("record {index} cannot be applied: {error}"))?;
     }

@@ -25,8 +25,8 @@ struct Output<W> {
 }
 
 impl<W: Write + Send + 'static> Archive<W> {
-    pub(super) async fn begin(sets: &[String], is_synchronized: bool, destination: W) -> Result<Self, Failure> {
-        let (writer, start) = GroupWriter::begin(sets, is_synchronized);
+    pub(super) async fn begin(sets: &[String], destination: W) -> Result<Self, Failure> {
+        let (writer, start) = GroupWriter::begin(sets, true);
         let archive = Self(Arc::new(Mutex::new(Output { writer: Some(writer), destination, bytes: 0 })));
         archive.blocking(move |output| output.put(Some(start))).await?;
         Ok(archive)

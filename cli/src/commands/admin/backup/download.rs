@@ -29,8 +29,6 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Parts of about 1 MiB that wait for the destination.
 const WAITING_PARTS: usize = 4;
 
-const OUTDATED: &str = "the primary's release cannot create backups; upgrade the cluster";
-
 pub(super) trait Parts: Stream<Item = Result<BackupPart, tonic::Status>> + Unpin {}
 
 impl<T: Stream<Item = Result<BackupPart, tonic::Status>> + Unpin> Parts for T {}
@@ -69,7 +67,7 @@ impl Failure {
 
 /// The series that a backup would belong to now.
 pub(super) async fn current_series(target: &Target) -> anyhow::Result<Series> {
-    series_of(&target.status().await?).context(OUTDATED)
+    series_of(&target.status().await?).context("the primary has not reported the ID of its log")
 }
 
 fn series_of(status: &proto::Status) -> Option<Series> {
@@ -86,8 +84,7 @@ pub(super) async fn download(
         let request = proto::with_caller(proto::CreateBackupRequest {}, &administrator());
         DisasterRecoveryClient::new(channel).create_backup(request).await
     };
-    let started = start(target, series, create).await?;
-    let (primary, parts) = started.ok_or_else(|| Failure::Permanent(anyhow!(OUTDATED)))?;
+    let (primary, parts) = start(target, series, create).await?;
     let (mut progress, stall): (Progress, Stall) = (Progress::new(), Stall::default());
     let parts = parts.inspect_ok(|part| {
         stall.note(part, false);
@@ -96,21 +93,18 @@ pub(super) async fn download(
     stall.guard("the cluster", &primary, copy(parts, destination)).await
 }
 
-/// Makes the call that starts a backup on the primary. `None` if its release does not have the call.
+/// Makes the call that starts a backup on the primary.
 pub(super) async fn start<T>(
     target: &Target,
     series: Option<Series>,
     create: impl AsyncFn(Channel) -> Result<tonic::Response<T>, tonic::Status>,
-) -> Result<Option<(Primary, T)>, Failure> {
+) -> Result<(Primary, T), Failure> {
     let call = async |primary: Primary| {
         if series.is_some() && series != series_of(&primary.status().await?) {
             return Ok(Err(Failure::Interrupted(anyhow!("the cluster's log was replaced as the backup began"))));
         }
-        match create(primary.channel.clone()).await {
-            Ok(parts) => Ok(Ok(Some((primary, parts.into_inner())))),
-            Err(status) if status.code() == tonic::Code::Unimplemented => Ok(Ok(None)),
-            Err(status) => Err(status),
-        }
+        let parts: T = create(primary.channel.clone()).await?.into_inner();
+        Ok(Ok((primary, parts)))
     };
     read_from_primary(|| target.primary(), call).await.map_err(Failure::Permanent)?
 }

@@ -15,7 +15,7 @@ use understudy_proto::set_backups_client::SetBackupsClient;
 use understudy_proto::{self as proto, CutReply, CutRequest, CutStep, SetBackupPart};
 
 use super::archive::Archive;
-use super::download::{Failure, copy, current_series, describe_progress, download, start};
+use super::download::{Failure, copy, current_series, describe_progress, start};
 use super::stall::Stall;
 use crate::backup_file::{GroupFiles, GroupSummary};
 use crate::commands::admin::client::{Primary, Target, administrator};
@@ -59,22 +59,10 @@ pub(super) async fn download_sets(
     let starts = sets.iter().enumerate().map(|(at, (set, target))| {
         start(target, own_series.get(at).copied(), &create).map_err(|failure| failure.in_set(set))
     });
-    let started: Option<Vec<_>> = try_join_all(starts).await?.into_iter().collect();
-    let is_synchronized = started.is_some();
-    let archive = Archive::begin(&names, is_synchronized, destination).await?;
-    let contents = match started {
-        Some(started) => copy_together(id, &names, started, &archive).await?,
-        // A set's release cannot end its file at a chosen moment.
-        None => {
-            let mut contents = Vec::new();
-            for (at, (set, target)) in sets.iter().enumerate().rev() {
-                let file = download(target, own_series.get(at).copied(), archive.writer(set)).await;
-                contents.insert(0, file.map_err(|failure| failure.in_set(set))?);
-            }
-            contents
-        }
-    };
-    let files = GroupFiles::new(&names, contents, is_synchronized).map_err(Failure::Permanent)?;
+    let started: Vec<(Primary, Streaming<SetBackupPart>)> = try_join_all(starts).await?;
+    let archive = Archive::begin(&names, destination).await?;
+    let contents: Vec<Contents> = copy_together(id, &names, started, &archive).await?;
+    let files = GroupFiles::new(&names, contents, true).map_err(Failure::Permanent)?;
     if let Some(reason) = files.disagreement().map_err(Failure::Permanent)? {
         return Err(Failure::Interrupted(anyhow!(
             "{reason}. If that recurs, wait until `understudy group status` shows no move and no problem, or back up each \

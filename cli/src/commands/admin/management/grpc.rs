@@ -50,10 +50,6 @@ fn classify(outcome: Result<Response, Status>) -> Result<anyhow::Result<Response
         Err(status) => status,
     };
     match status.code() {
-        Code::Unimplemented => Ok(Err(anyhow!(
-            "the primary has no management API, which this command needs: upgrade the brokers, and check with \
-             `understudy status` that an upgraded broker is the primary"
-        ))),
         Code::InvalidArgument | Code::OutOfRange | Code::PermissionDenied | Code::Unauthenticated => {
             Ok(Err(anyhow!("{}", status.message())))
         }
@@ -111,11 +107,5 @@ mod tests {
     async fn the_parts_of_a_response_are_joined() {
         let response = call_server(Routes::new(ManagementServer::new(Echo))).await.unwrap();
         assert_eq!((response.status, response.body.as_slice()), (StatusCode::CREATED, &b"POST/api/x[1]"[..]));
-    }
-
-    #[tokio::test]
-    async fn a_broker_without_the_service_is_reported_and_not_retried() {
-        let error = call_server(Routes::default()).await.unwrap_err().to_string();
-        assert!(error.contains("no management API") && error.contains("upgrade the brokers"), "{error}");
     }
 }

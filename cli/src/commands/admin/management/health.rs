@@ -2,11 +2,10 @@
 
 use std::process::ExitCode;
 
-use anyhow::anyhow;
 use serde_json::{Value, json};
 use understudy_text::escape;
 
-use super::api::{Api, Refusal};
+use super::api::Api;
 use super::format::{age, cell, date_time, items};
 use super::grpc::Grpc;
 use crate::arguments::{HealthOptions, TargetOptions};
@@ -69,10 +68,7 @@ pub(crate) async fn standbys(options: HealthOptions) -> anyhow::Result<ExitCode>
 
 async fn read(target: TargetOptions, route: &str) -> anyhow::Result<Value> {
     let api: Api<Grpc> = Api(Grpc::new(target.try_into()?));
-    api.read(&format!("/api/understudy/{route}")).await.map_err(|error| match Refusal::is_not_found(&error) {
-        true => anyhow!("the primary's release is too old for this command; use `understudy status`"),
-        false => error,
-    })
+    api.read(&format!("/api/understudy/{route}")).await
 }
 
 /// Each table has a field of the report, its columns, and the text that replaces it if it is empty.

@@ -2,7 +2,7 @@
 
 use understudy_protocol::extension::{Answer, Credit};
 use understudy_record::Index;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 
 use super::{Consumers, SingleActive, Turn};
 use crate::effect::{EffectKind, Outputs};
@@ -36,7 +36,7 @@ impl Consumers {
             let is_active = single_active.is_none_or(|it| it == SingleActive::Active(*id)) || consumer.is_browser();
             let may_take = is_active && !channel.is_at_limit() && !state.is_paused(queue.id);
             let has_message =
-                consumer.may_find(*id, queue, committed.max(*asked_at)) && !ExtraVariant::DrainEarly.is_enabled();
+                consumer.may_find(*id, queue, committed.max(*asked_at)) && !is_broken(Variant::DrainEarly);
             if consumer.turn == Turn::NotStarted || queue.is_held() || may_take && has_message {
                 return true;
             }

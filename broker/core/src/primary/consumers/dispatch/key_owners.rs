@@ -1,7 +1,7 @@
 //! The consumers that can own ordering keys.
 
 use understudy_record::QueueId;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 
 use super::Consumers;
 use crate::queue::ordering::Taker;
@@ -19,7 +19,7 @@ impl Consumers {
         let highest: Option<i64> = plain.peek().map(|(_, consumer)| consumer.spec.priority);
         let candidates = plain.take_while(|(_, consumer)| Some(consumer.spec.priority) == highest);
         let seeded = candidates.map(|(id, consumer)| match consumer.ticket.number() {
-            number if number == 0 || ExtraVariant::OwnersWithoutTickets.is_enabled() => (Taker(id.0), !id.0),
+            number if number == 0 || is_broken(Variant::OwnersWithoutTickets) => (Taker(id.0), !id.0),
             number => (Taker(id.0), number.into()),
         });
         seeded.collect()

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hashbrown::HashMap;
 use understudy_record::stream::{StoredOffset, StreamChange, StreamRecord};
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{QueueId, Record, ShortStr};
 
 use crate::effect::Outputs;
@@ -119,7 +119,7 @@ impl StoredOffsets {
         let before = tracker.stored;
         change(tracker);
         let Tracker { name, stored, position, unsettled } = tracker;
-        let oldest = unsettled.first().filter(|_| !ExtraVariant::StoreDeliveredOffset.is_enabled());
+        let oldest = unsettled.first().filter(|_| !is_broken(Variant::StoreDeliveredOffset));
         // A resumed session repeats acknowledgements that may be in the log.
         stored.next = stored.next.max(*oldest.unwrap_or(position)).min(stored.limit);
         if *stored != before {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use hashbrown::HashMap;
 use understudy_record::stream::{StreamBlock, StreamChange, StreamRecord, pack_chunk};
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, Message, QueueId, Record, SessionChange, Settled, Stamp};
 
 use super::gathering::{Gathering, RunBlock};
@@ -191,7 +191,7 @@ impl Packing {
 /// Returns the chunk's index.
 fn write_chunk(queue: QueueId, blocks: &[StreamBlock], chunk: Message, state: &mut State, out: &mut Outputs) -> Index {
     let mut dequeued: Vec<_> = blocks.iter().map(|block| block.index).collect();
-    if ExtraVariant::SplitPacking.is_enabled() {
+    if is_broken(Variant::SplitPacking) {
         state.write_dequeue(queue, std::mem::take(&mut dequeued), Departure::Retention, out);
     }
     let (first, last) = (blocks[0], blocks[blocks.len() - 1]);

@@ -3,7 +3,7 @@
 
 use hashbrown::HashMap;
 use understudy_record::stream::StreamBlock;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Index, QueueId};
 
 use crate::balance::Departure;
@@ -69,7 +69,7 @@ fn collect_due(queue: &Queue, limit: usize, cx: &Context, due: &mut Vec<Index>) 
     let (rules, now, mut bytes) = (queue.rules.stream.as_ref()?, cx.time.wall_ms, queue.bytes());
     for StreamBlock { index, time_ms, .. } in queue.stream()?.blocks_from(0) {
         let rest = bytes.saturating_sub(queue.entry(index).map_or(0, |entry| entry.bytes().into()));
-        let counted = if ExtraVariant::RetainTooLittle.is_enabled() { bytes } else { rest };
+        let counted = if is_broken(Variant::RetainTooLittle) { bytes } else { rest };
         let expires = rules.max_age_ms.map(|age| time_ms.saturating_add(age));
         if expires.is_none_or(|at| now <= at) && rules.max_bytes.is_none_or(|limit| counted < limit.max(1)) {
             return expires.map(|at| at.saturating_add(1).max(now + INTERVAL_MS));

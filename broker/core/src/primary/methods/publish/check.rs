@@ -12,7 +12,7 @@ use crate::primary::connections::origin::Caller;
 use crate::primary::features::letter::{mark_client_deaths, mark_moved_deaths};
 use crate::primary::methods::lookup::exchange_named;
 use crate::primary::methods::selective::requested_replication;
-use crate::routing::{bcc_storage, cc_bcc};
+use crate::routing::cc_bcc;
 use crate::state::State;
 use crate::state::accounts::User;
 
@@ -49,8 +49,7 @@ impl Primary {
         let is_pulled: bool = caller.origin.connection.rules().bypasses_routing;
         let mark = if is_pulled { mark_moved_deaths } else { mark_client_deaths };
         let changed = mark(addressed.as_ref().unwrap_or(&properties)).or(addressed);
-        let keep_blind = self.cx.cluster_version >= bcc_storage::STORED_SINCE;
-        let (more_keys, stripped) = cc_bcc::of(changed.as_ref().unwrap_or(&properties), keep_blind)?;
+        let (more_keys, stripped) = cc_bcc::of(changed.as_ref().unwrap_or(&properties), true)?;
         Ok(Checked { more_keys, stored: stripped.or(changed.map(|changed| changed.as_bytes().clone())), replicate })
     }
 
@@ -64,7 +63,7 @@ impl Primary {
         if let Some(mode @ (0 | 3..)) = properties.delivery_mode() {
             return Err(precondition_failed(format!("invalid message: {{delivery_mode_unknown,{mode}}}")));
         }
-        requested_replication(properties, &self.cx)
+        requested_replication(properties)
     }
 }
 

@@ -1,8 +1,8 @@
 //! Answers a publish with a nack, because a queue is full.
 
-use understudy_record::{DeathReason as Reason, ExtendedRecord, Message, OutcomeKind, QueueId, Record};
+use understudy_record::{DeathReason as Reason, Message, OutcomeKind, QueueId, Record};
 
-use crate::bounds::{EXTENDED_RECORDS_SINCE, MAX_LETTER_WORK, RETAINED_LETTERS_SINCE};
+use crate::bounds::MAX_LETTER_WORK;
 use crate::effect::Outputs;
 use crate::primary::Primary;
 use crate::primary::connections::origin::Origin;
@@ -58,16 +58,13 @@ impl Primary {
         self.state.write_discard(parts.as_ref(), out);
     }
 
-    /// The full queues whose dead letter has a target. Below cluster version 6, a deduplicating one is left out, because a replica
-    /// might keep the key and take the publisher's next attempt for a duplicate.
+    /// The full queues whose dead letter has a target.
     fn holders_of_refused(&self, message: &Message, full: &[QueueId]) -> Vec<QueueId> {
         let end: usize = self.state.work().units().saturating_add(MAX_LETTER_WORK);
-        let can_retain: bool = self.cx.cluster_version >= RETAINED_LETTERS_SINCE;
-        let in_time = full.iter().copied().take_while(|_| can_retain && self.state.work().units() <= end);
+        let in_time = full.iter().copied().take_while(|_| self.state.work().units() <= end);
         let has_target =
             |id| !self.router().route_refused(id, message, &RoutingBatch::at(self.cx.time.wall_ms)).is_empty();
-        let can_hold = |queue: &Queue| queue.keys.is_none() || self.cx.cluster_version >= EXTENDED_RECORDS_SINCE;
-        in_time.filter(|id| self.state.queue(*id).is_some_and(can_hold) && has_target(*id)).collect()
+        in_time.filter(|id| self.state.queue(*id).is_some() && has_target(*id)).collect()
     }
 
     /// Parts belong to one message only, so each letter needs a copy of them. The `holders` retain the message until that is made.
@@ -87,7 +84,7 @@ impl Primary {
             queues.sort_unstable();
             // The publish would otherwise log the time between the two records.
             self.state.write_time(std::slice::from_ref(&routed), &self.cx, out);
-            self.state.write(ExtendedRecord::Refusers { queues }.into(), out);
+            self.state.write(Record::Refusers { queues }, out);
         }
         let index = self.write_publish(routed, out);
         for &queue in holders {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use understudy_protocol::ReplyCode;
 use understudy_protocol::extension::NO_CONSUMERS_FLAG;
-use understudy_record::variant::ExtraVariant;
+use understudy_record::variant::{Variant, is_broken};
 use understudy_record::{Message, OutcomeKind};
 
 use crate::effect::{EffectKind, Outputs};
@@ -64,7 +64,7 @@ impl Primary {
         // The confirm waits while a failover could undo the reason for dropping: the topology, or a duplicate's original.
         // Rule 5: a successor may also have a queue for the message already.
         let needs_barrier = !reaches_client && self.connections.channel(origin).is_confirming();
-        let index = if needs_barrier && !ExtraVariant::ConfirmDropAtOnce.is_enabled() {
+        let index = if needs_barrier && !is_broken(Variant::ConfirmDropAtOnce) {
             self.state.write_barrier(out)
         } else if is_duplicate || remembered || has_receipt {
             self.state.last_index()

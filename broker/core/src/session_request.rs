@@ -5,7 +5,7 @@ use understudy_protocol::extension::Extension;
 
 use crate::command::{Attach, Restore};
 
-/// The successor of [`SessionCommand`](crate::command::SessionCommand), which documents the variants that both have.
+/// A [`SessionCommand`](crate::command::SessionCommand) once its session's state has decided what it means.
 #[derive(Debug, PartialEq)]
 pub(crate) enum SessionRequest {
     Attach(Attach),

@@ -1,4 +1,4 @@
-//! The encoding of the extensions, on which the gateways and brokers of release 0.2.0 depend.
+//! The encoding of the extensions. Gateways, libraries and brokers of release 0.3.0 use it too.
 //!
 //! [`Method`] is exhaustive and released, so they travel in two methods that a started session has no other use for: an
 //! [`Extension`] in `session.restore-consumer`, and an [`Answer`] in `basic.return`. Both are encoded as field tables.

@@ -8,7 +8,7 @@ use understudy_record::{Message, ShortStr};
 use crate::arguments;
 use crate::command::{Restore, SessionCommand};
 use crate::effect::EffectKind;
-use crate::request::session::{ChannelRequest, SessionRequest};
+use crate::session_request::{ChannelRequest, SessionRequest};
 
 pub(crate) fn session_request(command: SessionCommand, has_started: bool) -> SessionRequest {
     match command {
