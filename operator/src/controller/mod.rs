@@ -182,7 +182,8 @@ async fn steps(cluster: &Stored, context: &Context) -> Result<Action, Failures> 
     let sets_min_in_sync: bool = cluster.0.as_ref().is_ok_and(|cluster| cluster.spec.min_in_sync.is_some());
     let additions = cluster.0.as_ref().ok().map(|cluster| &cluster.additions);
     let group = ownership::controller(object).filter(|owner| owner.kind == "BrokerGroup");
-    let origin = Origin { additions, group, has_epoch, is_valid, sets_min_in_sync };
+    let cluster_version: Option<i64> = status.as_ref().and_then(|status| status.cluster_version);
+    let origin = Origin { additions, group, has_epoch, cluster_version, is_valid, sets_min_in_sync };
     let reconciled = reconcile_objects(&context.client, target.clone(), origin, &context.verified, limits);
     let reconciled = tokio::time::timeout(context.deadline, reconciled).await;
     match reconciled.unwrap_or(Err(ReconcileError::TimedOut(context.deadline))) {
@@ -198,9 +199,9 @@ async fn steps(cluster: &Stored, context: &Context) -> Result<Action, Failures> 
             }
         }
         Err(error) => {
-            // A running supervisor must not send a standby's settings to the brokers.
+            // A running supervisor must not send the settings of a refused spec to the brokers.
             let target = match (&error, last_assigned(object, context)) {
-                (ReconcileError::StandbyHasData, Some(last)) => go_on(last.target, object),
+                (ReconcileError::StandbyHasData | ReconcileError::TooOld(_), Some(last)) => go_on(last.target, object),
                 _ => target,
             };
             errors.push(error);

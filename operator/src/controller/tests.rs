@@ -348,6 +348,27 @@ async fn running_pods_stay_until_the_brokers_know_of_the_hibernation() {
 }
 
 #[tokio::test]
+async fn a_running_cluster_of_an_older_version_is_left_alone() {
+    for (pods, in_lease, expected) in [(3, "5", Some("UpgradeNeeded")), (3, "6", None), (0, "5", None)] {
+        let api = api();
+        steps(&cluster("u-1", json!({}), json!({"image": "old"})), &operator(&api)).await.unwrap();
+        let (before, path) = (api.get(SET).unwrap(), "/apis/coordination.k8s.io/v1/namespaces/shop/leases/orders");
+        let mut lease = api.get(path).unwrap_or_else(|| json!({"metadata": {"name": "orders"}}));
+        lease["metadata"]["annotations"]["understudy.dev/version"] = json!(in_lease);
+        api.put(path, lease);
+        api.change(SET, |set| set["status"] = json!({"replicas": pods}));
+
+        let mut old = object("u-1", json!({}), json!({}));
+        old["status"] = json!({"clusterVersion": 5});
+        let result = steps(&serde_json::from_value(old).unwrap(), &operator(&api)).await;
+        let problem = result.err().and_then(|failures| failures.problem());
+        assert_eq!(problem.as_ref().map(|it| it.reason), expected);
+        assert!(problem.is_none_or(|it| it.message.contains("version 5") && it.message.contains("release 0.3.0")));
+        assert_eq!(api.get(SET).unwrap()["spec"] == before["spec"], expected.is_some());
+    }
+}
+
+#[tokio::test]
 async fn a_reconciliation_that_gets_no_answer_ends_at_its_deadline() {
     let api = api();
     let mut operator = Arc::into_inner(operator(&api)).unwrap();

@@ -11,9 +11,6 @@ use understudy_crds::{BrokerCluster, ClientCertificates, ClusterName, SaslMechan
 use crate::model::assignment::Problem;
 use crate::model::names::{Names, client_tls_secret};
 
-/// The lowest cluster version whose brokers all accept the group flags.
-const GROUPS_SINCE: i64 = 4;
-
 pub(super) fn missing(name: &ClusterName) -> Problem {
     let message = format!("BrokerCluster {name} does not exist in this namespace: create it, or correct spec.join");
     Problem { reason: "ClusterNotFound", message }
@@ -29,10 +26,7 @@ pub(super) fn check(group: &Extended<ValidatedGroup>, cluster: &Extended<BrokerC
     let why = match (conflict, cluster.status.as_ref().and_then(|status| status.cluster_version)) {
         (Some(why), _) => why,
         _ if cluster.spec.group.is_some() => return Ok(()),
-        (None, Some(GROUPS_SINCE..)) => return Ok(()),
-        (None, Some(version)) => {
-            format!("it is at cluster version {version}, and groups need {GROUPS_SINCE}; upgrade its image first")
-        }
+        (None, Some(_)) => return Ok(()),
         (None, None) => {
             let message = format!("waiting for BrokerCluster {name} to report its cluster version");
             return Err(Problem { reason: "SetsPending", message });

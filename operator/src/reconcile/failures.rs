@@ -46,6 +46,12 @@ pub(crate) enum ReconcileError {
          create the standby as a new cluster with empty volumes"
     )]
     StandbyHasData,
+    #[error(
+        "the cluster is at version {0}, which this operator does not support, so nothing was changed: install the operator of \
+         release {release} and upgrade the cluster with it first",
+        release = understudy_record::version::ClusterVersion::BRIDGE_RELEASE
+    )]
+    TooOld(i64),
     #[error("the API server did not answer all requests within {} s", .0.as_secs())]
     TimedOut(Duration),
 }
@@ -69,6 +75,7 @@ impl ReconcileError {
             Self::Missing(Missing::ExclusiveAccess { .. }) => "VolumeNotExclusive",
             Self::Missing(_) => "ReferenceMissing",
             Self::StandbyHasData => "InvalidSpec",
+            Self::TooOld(_) => "UpgradeNeeded",
             Self::Build(_) => "BuildFailed",
             Self::Apply(ApplyError::Earlier { .. }) => "EarlierCluster",
             Self::Apply(error) if error.is_passing() => "ApplyPending",
@@ -87,6 +94,7 @@ impl ReconcileError {
             | Self::Unreadable(_)
             | Self::Mistake(_)
             | Self::Build(_)
+            | Self::TooOld(_)
             | Self::StandbyHasData => false,
         }
     }

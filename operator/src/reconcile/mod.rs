@@ -23,6 +23,7 @@ pub(crate) mod shared;
 pub(crate) mod sidecars;
 mod standby;
 pub(crate) mod triggers;
+mod upgrade;
 pub mod validate;
 mod volumes;
 
@@ -67,6 +68,8 @@ pub(crate) struct Origin<'a> {
     pub(crate) group: Option<&'a OwnerReference>,
     /// Its own status has an epoch.
     pub(crate) has_epoch: bool,
+    /// As the status shows it.
+    pub(crate) cluster_version: Option<i64>,
     /// Its spec is valid. Otherwise the target is the last valid one.
     pub(crate) is_valid: bool,
     pub(crate) sets_min_in_sync: bool,
@@ -107,6 +110,9 @@ pub(crate) async fn reconcile_objects(
     if standby::has_own_data(&target.cluster, &observed) {
         return Err(ReconcileError::StandbyHasData);
     }
+    // Without pods there is no older build, so the first election raises the version.
+    let has_pods = observed.stateful_set.as_ref().and_then(|set| set.status.as_ref()).is_some_and(|it| it.replicas > 0);
+    upgrade::check(client, &target.cluster, origin.cluster_version.filter(|_| has_pods)).await?;
     target.definitions = observed.definitions.as_deref().map(given_definitions);
     let lineage = build::lineage::read(&target.cluster, &observed);
     defaults::offer_tls(&mut target.cluster, lineage.defaults);

@@ -103,7 +103,7 @@ impl Retention<'_> {
         })
     }
 
-    /// Up to 0.2.0, the StatefulSet or a pod owned the claim. Other owners stay.
+    /// A migration: up to release 0.2.0, the StatefulSet or a pod owned the claim. Other owners stay.
     fn owners(&self) -> Vec<OwnerReference> {
         let is_set = |it: &OwnerReference| self.set.is_some_and(|set| set.metadata.uid.as_ref() == Some(&it.uid));
         let is_pod = |it: &OwnerReference| it.kind == "Pod" && it.name == self.pod();

@@ -26,10 +26,6 @@ pub(crate) struct Definitions {
     /// The import in progress.
     sent: Option<Sent>,
     retry_at: Duration,
-    /// The highest cluster version that a serving primary has reported to this supervisor.
-    cluster_version: Option<u32>,
-    /// The cluster version has risen since the last import, so the brokers may store more of the file.
-    is_outdated: bool,
     last: Option<DefinitionsStatus>,
 }
 
@@ -68,11 +64,8 @@ impl Definitions {
             }
             return;
         };
-        let Some((holder, primary)) = observer.holder().zip(observer.serving(now)) else { return };
-        if self.cluster_version < Some(primary.cluster_version) {
-            self.is_outdated |= self.cluster_version.replace(primary.cluster_version).is_some();
-        }
-        let is_done = !self.is_outdated && self.last.as_ref().is_some_and(|last| last.hash == given.hash);
+        let Some(holder) = observer.holder().filter(|_| observer.serving(now).is_some()) else { return };
+        let is_done = self.last.as_ref().is_some_and(|last| last.hash == given.hash);
         if is_done || self.sent.is_some() || now < self.retry_at || cx.cluster().orders.paused {
             return;
         }
@@ -85,7 +78,6 @@ impl Definitions {
             Err(error) => {
                 let text = format!("not a valid definitions file, so nothing was imported: {error}");
                 cx.events.warning("DefinitionsRefused", "Import", text.clone());
-                self.is_outdated = false;
                 self.last = Some(DefinitionsStatus {
                     hash: given.hash,
                     at: timestamp(),
@@ -112,7 +104,7 @@ impl Definitions {
                     true => cx.events.normal("DefinitionsImported", "Import", note),
                     false => cx.events.warning("DefinitionsDiffer", "Import", note),
                 }
-                (self.last, self.is_outdated) = (Some(summarize(hash, report)), false);
+                self.last = Some(summarize(hash, report));
             }
             Err(why) => {
                 tracing::warn!(cluster = %cx.cluster().name, why, "failed to import the definitions; retrying");

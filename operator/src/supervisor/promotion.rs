@@ -130,7 +130,7 @@ where
     }
     match claim(ClaimSealRequest { log_id: request.log_id.clone(), store }).await {
         Ok(reply) => request.required = reply.position.or(request.required),
-        // The standby or its source runs a release before 0.4.0.
+        // The standby or its source runs release 0.3.0.
         Err(status) if status.code() == Code::Unimplemented => return promote(request).await,
         Err(status) => return Err(status),
     }

@@ -140,7 +140,7 @@ impl Clusters {
             let channel = channel.get_or_try_init(|| self.connect(&key.0, primary)).await?;
             exchange(channel.clone(), request).await.map_err(|status| match status.code() {
                 Code::Unimplemented => {
-                    format!("{} is inactive, or its image is too old for the management API", primary.pod)
+                    format!("{} is inactive", primary.pod)
                 }
                 _ => format!("the request to {} failed: {}", primary.pod, status.message()),
             })

@@ -35,12 +35,10 @@ async fn a_misspelled_name_does_not_become_the_first_set() {
 }
 
 #[tokio::test]
-async fn a_cluster_joins_only_at_a_version_that_supports_groups() {
+async fn a_cluster_joins_once_it_has_reported_its_version() {
     let mut world = World::new(json!({"join": ["orders"]}));
     world.add_cluster("orders", &json!({}), "secret");
-    for (version, reason, has_joined) in
-        [(None, "SetsPending", false), (Some(3), "JoinRefused", false), (Some(4), "SetJoining", true)]
-    {
+    for (version, reason, has_joined) in [(None, "SetsPending", false), (Some(6), "SetJoining", true)] {
         let mut status = cluster_status("orders", 0);
         status["clusterVersion"] = json!(version);
         world.state().statuses.insert("orders".into(), status);

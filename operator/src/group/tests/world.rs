@@ -198,7 +198,7 @@ pub(super) fn cluster_status(name: &str, primary: usize) -> Value {
     json!({
         "primary": format!("{name}-{primary}"),
         "epoch": 1,
-        "clusterVersion": 4,
+        "clusterVersion": 6,
         "replicaStatuses": Vec::from_iter(["a", "b", "c"].into_iter().enumerate().map(replica)),
         "conditions": [condition("Ready"), condition("Available")],
     })
