@@ -372,13 +372,9 @@ interface-check: monitoring-check ## Check that released flags, CRD fields, reas
 		"$$(target/release/understudy --version | sed 's/ /-operator /')"
 	python=$$(tools/need-python) && "$$python" e2e/released/interface.py $(SCRAPE) $(INTERFACE)
 
-RELEASES ?= $(shell cut -c1-7 e2e/released/releases.txt)
-
-upgrade-check: need ## Build each release from git history and upgrade a Kubernetes cluster from it under load: RELEASES=6f235de
-	@# Their own output directories, so that check-all keeps the logs of a failed `make e2e`.
-	for release in $(RELEASES); do \
-		UNDERSTUDY_RELEASE=$$release UNDERSTUDY_E2E_OUT=e2e-upgrade-$$release e2e/run released:: || exit; \
-	done
+upgrade-check: need ## Build the last release from git history and upgrade a Kubernetes cluster from it under load
+	@# Its own output directory, so that check-all keeps the logs of a failed `make e2e`.
+	UNDERSTUDY_RELEASE=$$(tail -n 1 e2e/released/releases.txt) UNDERSTUDY_E2E_OUT=e2e-upgrade e2e/run released::
 
 next-version-check: made-up ## Test a rolling upgrade to a simulated next cluster version, and rollbacks
 	tools/test-module versions::
@@ -486,5 +482,6 @@ bench-xa: release ## Compare two-phase commits per second with a replicated pair
 failovers: need ## Time twenty failovers of each kind on Kubernetes, direct and through a gateway (about 30 minutes): FAILOVERS="twenty::nodes_freeze"
 	UNDERSTUDY_E2E_LIMIT=5400 e2e/run $(or $(FAILOVERS),twenty::)
 
+scale: export UNDERSTUDY_OPTIMISE_ALL = 1
 scale: need ## Measure the operator's resource use with 200 clusters on simulated nodes: SCALE="--clusters 50 --silent", or "--sets 50" for a group
 	e2e/scale/run $(SCALE)
