@@ -27,7 +27,7 @@ pub struct Directions {
     pub(crate) is_reviewed: bool,
     /// The catalog has taken what it can of the set's topology in spread virtual hosts (rule 14).
     pub(crate) has_topology: bool,
-    /// The reply is to have the set's group state.
+    /// The first set recovers. The reply is to have the set's group state, and the placement of every virtual host.
     pub(crate) wants_state: bool,
     /// The reply is to have the set's copy of the catalog: its configuration, and the placement of every virtual host.
     pub(crate) wants_copy: bool,

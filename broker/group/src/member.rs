@@ -187,7 +187,8 @@ impl Applied {
         let (is_stale, nothing) = (local.is_stale(), Self::default());
         let Local { tenure, state, mut vhosts, moving, uses, .. } = local;
         let applied = if self.epoch == tenure.epoch() { self } else { &nothing };
-        if !directions.wants_copy {
+        // A first set that recovers may have lost the catalog that explains the stubs (rule 12).
+        if !directions.wants_copy && !directions.wants_state {
             vhosts.retain(|held| held.is_reported(&applied.hints));
         }
         let report = Report {
@@ -242,5 +243,35 @@ fn join_obstacle(catalog: &Catalog, local: &Local, own: &Configuration) -> Optio
         Join::Ready => None,
         Join::Import(_) => Some(Applied { needs_import: true, ..nothing }),
         Join::Conflicts(problems) => Some(Applied { problems, ..nothing }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use understudy_core::Core;
+    use understudy_record::{Epoch, LogId};
+
+    use super::*;
+    use crate::review::{Witness, review};
+    use crate::{Role, Tenure};
+
+    #[test]
+    fn a_restored_first_set_keeps_a_virtual_host_of_whose_arrival_one_set_has_not_heard() {
+        let held =
+            |role, generation| vec![Held { name: "v".into(), role, generation, is_empty: true, ..Held::default() }];
+        let (restored, behind) = (held(Role::Owned, 17), held(Role::Elsewhere("source".into()), 16));
+        let mut source = Local::read(&Core::new(0), Tenure::new("source", Epoch(1), LogId(1), Epoch(1))).unwrap();
+        source.vhosts = held(Role::Elsewhere("first".into()), 17);
+        let applied = Applied { epoch: 1, hints: Hints::of("first", &restored), ..Applied::default() };
+        let (report, _) =
+            applied.report(source, String::new(), &Directions { wants_state: true, ..Directions::default() });
+
+        let witness = |set, is_stale, vhosts| Witness { set, is_stale, term: 0, vhosts };
+        let hints = review(&[
+            witness("source", false, &report.vhosts),
+            witness("third", false, &behind),
+            witness("first", true, &restored),
+        ]);
+        assert_eq!(hints.target("v"), Some(&Target::Set("first".into())));
     }
 }
