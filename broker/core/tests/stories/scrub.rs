@@ -136,7 +136,10 @@ fn a_queue_that_a_replica_lacks_is_named() {
         replica.apply(*index, record).unwrap();
         replica.take_difference().map(|difference| difference.to_string() + "\n")
     });
-    expect![""].assert_eq(&found.collect::<String>());
+    expect![[r#"
+        as of record 13 the primary has 1 exchanges and 2 queues, digest ba56051050f5276f; this replica has 1 exchanges and 1 queues, digest ba56051050f5276f
+        as of record 14 the primary has 2 messages from 0 on in queue 2, digest 78bf3b96125c0f02; this replica has no such queue
+    "#]].assert_eq(&found.collect::<String>());
 }
 
 #[test]
