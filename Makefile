@@ -161,7 +161,7 @@ STEPS_clients = "behaviours BEHAVIOURS='--only ours --seed $$seed'" "conformance
 	"programs PROGRAMS='--seed $$seed'" jms-comparison jms-xa frameworks "xa XA='--seed $$seed'" links \
 	"ordering ORDERING='--faults 100 --seed $$seed'"
 STEPS_management = "management-suites MANAGEMENT_SUITES='--only ours'" \
-	"management-fuzz MANAGEMENT_FUZZ='--seconds 3600 --seed $$seed'" console bench-routes
+	"management-fuzz MANAGEMENT_FUZZ='--seconds 3600 --seed $$seed'" console "bench ROW=routes"
 STEPS_combination = "combination COMBINATION='--seed $$seed --seeds 200 --keep-going --released \`e2e/released/build executables\`'"
 STEPS_overload = $(foreach limit,256MiB 1GiB,"overload OVERLOAD='--limit $(limit) --seconds 1800 --seed $$seed'") \
 	"overload OVERLOAD='--volume 400MiB --memory-alarm --seconds 900 --seed $$seed'"
@@ -408,76 +408,13 @@ apple-check: need ## Type-check the command line, the broker, the gateway and th
 	tools/check-apple
 
 ##@ Benchmarks (docs/benchmarks.md)
-.PHONY: bench bench-amqp10 bench-backup bench-cold bench-cold-standby bench-console bench-gateway bench-group bench-growth
-.PHONY: bench-instructions bench-latency bench-links bench-management bench-ordering bench-perftest bench-recovery bench-routes
-.PHONY: bench-standby bench-storage bench-streams bench-tail bench-xa failovers scale
+.PHONY: bench bench-instructions failovers scale
 
-bench: release ## Compare this build with the newest release, RabbitMQ, NATS and the machine's limit: BENCH="--rows latency --sides understudy,released"
-	target/release/understudy-bench compare $(BENCH)
-
-bench-amqp10: release ## Compare the throughput of AMQP 1.0 with that of AMQP 0-9-1, and with RabbitMQ
-	e2e/amqp10/bench
-
-bench-backup: release ## Back up 5 GiB under load, restore it and consume every message: BENCH="--bytes 1GiB"
-	target/release/understudy-bench backup $(BENCH)
-
-bench-cold: release ## Measure a backup file, a full resync and a scrub of 10 GiB with a cold page cache: BENCH="--bytes 2GiB"
-	target/release/understudy-bench cold $(BENCH)
-
-bench-cold-standby: release ## Freeze and kill the writer of a local shared-store pair, and time the takeover
-	e2e/links/run cold-standby
-
-bench-console: release ## Compare throughput with and without an open web console: BENCH="9 5" sets the rounds and their seconds
-	e2e/console/run --bench $(BENCH)
-
-bench-gateway: release ## Measure failover pauses, throughput and memory with the gateway: GATEWAY="kills --kills 20"
-	target/release/understudy-bench gateway $(GATEWAY)
-
-bench-group: release ## Move a virtual host under load, and compare three sets with one: BENCH_GROUP="move --backlog-mib 64"
-	target/release/understudy-bench group $(BENCH_GROUP)
-
-bench-growth: release ## Measure CPU time and stalls with many queues, bindings, consumers and connections: GROWTH="fanout queues"
-	@# Without the broker argument, the smaller catch-up would replay the log while the larger one fetches a snapshot.
-	target/release/understudy-bench growth --broker-arg=--resume-records=1 $(GROWTH)
+bench: release ## Run one row of bench/rows, by default the comparison with the newest release and other brokers: ROW=cold BENCH="--bytes 2GiB"
+	@bench/rows $(or $(ROW),compare) $(BENCH)
 
 bench-instructions: release ## Count the brokers' instructions per message under Callgrind, and fail above their budget
 	e2e/instructions/run
-
-bench-latency: release ## Plot confirm latency against offered load, as text and in target/latency.svg
-	target/release/understudy-bench compare --rows curve --svg target/latency.svg $(BENCH)
-
-bench-links: release ## Compare a shovel's rate with that of RabbitMQ's shovel, in both directions
-	e2e/links/run rate
-
-bench-management: release ## Measure the management API with 100,000 queues: MANAGEMENT="--queues 1000"
-	target/release/understudy-bench management $(MANAGEMENT)
-
-bench-ordering: release ## Measure throughput with ordering keys, and the memory of a million waiting retries
-	target/release/understudy-bench ordering $(BENCH)
-
-bench-perftest: release ## Compare throughput with RabbitMQ's PerfTest as the load generator
-	target/release/understudy-bench compare --rows perftest $(BENCH)
-
-bench-recovery: release ## Compare this build with the newest release on mass reconnection, memory per connection and catch-up
-	target/release/understudy-bench compare --rows reconnect,memory,catchup $(BENCH)
-
-bench-routes: release ## Measure the CPU time of each read route of the management API at ten times the objects
-	e2e/management/costs scaling
-
-bench-standby: release ## Measure a remote standby's cost, lag and planned promotion over a delayed link
-	target/release/understudy-bench standby $(BENCH)
-
-bench-storage: release ## Measure log throughput, restart time, memory and disk use, and checkpoint overhead
-	for what in limit restart backlog old steady; do target/release/understudy-bench $$what || exit; done
-
-bench-streams: release ## Compare streams with queues and RabbitMQ, and measure a large stream: BENCH="large --bytes 10GiB --replicas 1"
-	target/release/understudy-bench streams $(BENCH)
-
-bench-tail: release ## Compare p99 at 10,000 msg/s for a minute with that of the other sides: BENCH="--sides understudy,limit"
-	target/release/understudy-bench compare --rows tail --duration 60 $(BENCH)
-
-bench-xa: release ## Compare two-phase commits per second with a replicated pair of Artemis: BENCH="--rounds 10"
-	e2e/xa/run bench $(BENCH)
 
 failovers: need ## Time twenty failovers of each kind on Kubernetes, direct and through a gateway (about 30 minutes): FAILOVERS="twenty::nodes_freeze"
 	UNDERSTUDY_E2E_LIMIT=5400 e2e/run $(or $(FAILOVERS),twenty::)

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Pins RabbitMQ's PerfTest for `make bench-perftest`. Nothing is compiled. -->
+<!-- Pins RabbitMQ's PerfTest for `make bench ROW=perftest`. Nothing is compiled. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>dev.understudy</groupId>

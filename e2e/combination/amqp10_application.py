@@ -19,8 +19,6 @@ INTERRUPTED_DELAY_MS = 500
 # The rest runs after the event, as soon as those frames are answered.
 Action = Callable[["Application", Destination], Iterator[str]]
 
-ANNOTATIONS_VERSION = 6
-
 
 class Application:
     def __init__(self, workload: Workload, weights: dict[Action, int], generator: Random) -> None:
@@ -29,9 +27,7 @@ class Application:
         self._streams: Streams = {}
         self._connection: Connection | None = None
         self._running: list[Iterator[str]] = []
-        # Release 0.1.1, which may serve the warm-up, has no AMQP 1.0.
         self._is_warm = False
-        self._version = 0
         self._destinations = [Destination("amqp10.plain", False, False, self._streams)]
         if "amqp10-selectors" in workload.features:
             self._destinations.append(Destination("amqp10.selected", False, True, self._streams))
@@ -42,14 +38,8 @@ class Application:
         if "amqp10-subscriptions" in workload.features:
             self._destinations.append(Destination("amqp10.topic", True, True, self._streams))
 
-    def keeps_annotations(self) -> bool:
-        return self._version >= ANNOTATIONS_VERSION
-
     def replenish(self) -> None:
         self._streams.clear()
-        # A step cannot ask, because the primary may be frozen then.
-        if not self.keeps_annotations():
-            self._version = self.deployment.cluster.status()["cluster_version"]
         if self._is_warm and not self._connection:
             self._connect()
 

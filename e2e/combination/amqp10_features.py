@@ -102,8 +102,7 @@ def annotate(application: Application, destination: Destination) -> Iterator[str
     if held := [(receiver, message) for receiver in destination.receivers for message in receiver.held]:
         receiver, message = application.random.choice(held)
         note = f"note-{application.random.randrange(1000)}"
-        if application.keeps_annotations():
-            destination.annotate(receiver, message, note)
+        destination.annotate(receiver, message, note)
         destination.settle(receiver, message, "modified")
         yield f"settle {message.name} on {receiver.link.name} as modified, with an annotation"
 

@@ -31,8 +31,6 @@ class Cause(Enum):
     """What an event did that can justify a difference."""
 
     LINK_FAILURE = auto()
-    # A primary of an earlier release stopped, whose links had no sessions.
-    LINK_OF_RELEASE = auto()
     # A broker of the applications' cluster stopped serving.
     BROKER_FAILURE = auto()
     INTERRUPTION = auto()
@@ -72,10 +70,6 @@ def with_affected_last(stream: list[Observation], affected: Affected) -> list[Ob
     return others + in_any_order([it for it in stream if it["message"] in affected])
 
 
-def without_repeats(stream: list[Observation], affected: Affected) -> list[Observation]:
-    return [it for at, it in enumerate(stream) if it["message"] not in affected or it not in stream[:at]]
-
-
 def flagged(observation: Observation) -> Observation:
     it = observation | {"redelivered": True} if "redelivered" in observation else observation
     it = it | {"failures": 1} if it.get("failures") == 0 else it
@@ -92,13 +86,6 @@ def as_redelivered_by_priority_queues(stream: list[Observation], affected: Affec
 
 # Each entry needs a documented reason. A fault of the product does not belong here.
 ALLOWANCES = (
-    Allowance(
-        "a link of release 0.2.0 or earlier may deliver a message twice unless its destination deduplicates "
-        "(docs/links.md)",
-        Cause.LINK_OF_RELEASE,
-        "link without deduplication",
-        without_repeats,
-    ),
     Allowance(
         "after a failure, a link's later messages may overtake earlier ones (docs/links.md)",
         Cause.LINK_FAILURE,

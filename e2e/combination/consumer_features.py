@@ -35,8 +35,6 @@ def consume(step: Step) -> str | None:
     others = [consumer.priority for _, consumer in workload.consumers(queue)]
     priority = generator.randrange(4) if "consumer-priorities" in workload.features and not queue.pooled else 0
     has_rival = priority in others and not queue.pooled and not queue.has("x-single-active-consumer")
-    # Release 0.1.1 issues no tickets, which keep the order of single active consumers.
-    has_rival |= step.is_warm_up and bool(others) and queue.has("x-single-active-consumer")
     # Nor is it defined which consumer gets a shared prefetch.
     is_taken = channel.shared_prefetch and (channel.consumers or channel.unacknowledged())
     if queue.expiring or has_rival or is_taken or len(others) >= MAX_CONSUMERS_PER_QUEUE or not step.claim([queue]):

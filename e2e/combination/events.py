@@ -107,8 +107,8 @@ def causes_of(name: str) -> list[Cause]:
     """The differences that an event or interruption can justify."""
     if name in ("restore-drill", "bit-rot"):
         return []
-    of_links = [Cause.LINK_FAILURE, Cause.LINK_OF_RELEASE] if name == "upgrade" else [Cause.LINK_FAILURE]
-    return of_links if name in ("link-outage", "upstream-kill") else [*of_links, Cause.BROKER_FAILURE]
+    is_link_only = name in ("link-outage", "upstream-kill")
+    return [Cause.LINK_FAILURE] if is_link_only else [Cause.LINK_FAILURE, Cause.BROKER_FAILURE]
 
 
 def event(name: str, weight: int, registry: dict[str, tuple[Event, int]] = EVENTS) -> Callable[[Event], None]:

@@ -11,7 +11,7 @@ from comparison import Streams
 from failure import Failure, wait_for
 from key_clients import DEFAULT_KEY_HEADER, Publisher, Worker
 from key_ledger import Ledger, Rules
-from retry_features import LONG_DELAY_MS, RETRY_VERSION
+from retry_features import LONG_DELAY_MS
 from workload import Workload, set_up
 
 KEYS = "abcde"
@@ -41,8 +41,6 @@ class Application:
 
     def replenish(self) -> None:
         if not self._is_declared:
-            if self._deployment.cluster.status()["cluster_version"] < RETRY_VERSION:
-                return
             self._declare()
         if not self._publisher:
             self._begin()

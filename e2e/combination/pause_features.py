@@ -1,5 +1,4 @@
-"""A queue that an administrator pauses and resumes. It is checked against a model, because an upgrade makes pauses
-available at an unknown step."""
+"""A queue that an administrator pauses and resumes. It is checked against a model."""
 
 from random import Random
 
@@ -7,7 +6,6 @@ from comparison import Streams
 from failure import Failure
 from workload import Workload, set_up
 
-PAUSES_VERSION = 5
 QUEUE = "queues/%2F/wait.paused"
 
 
@@ -22,9 +20,8 @@ class Administrator:
         cluster = self._deployment.cluster
         if self._random.random() < (0.05 if self._is_paused else 0.5):
             self.check_contents(False)
-            if cluster.status()["cluster_version"] >= PAUSES_VERSION:
-                self._is_paused = not self._is_paused
-                cluster.write("PUT", f"{QUEUE}/{'pause' if self._is_paused else 'resume'}")
+            self._is_paused = not self._is_paused
+            cluster.write("PUT", f"{QUEUE}/{'pause' if self._is_paused else 'resume'}")
 
     def check_contents(self, is_interrupted: bool) -> None:
         state = self._deployment.cluster.read(f"{QUEUE}?columns=state")["state"]

@@ -58,8 +58,8 @@ class Run:
         with contextlib.ExitStack() as stack:
             self._journal = stack.enter_context((directory / f"{self.name}.txt").open("w"))
             sets = self._plan.sets if has_events else 1
-            # The default depends on the machine. Releases before 0.2.0 do not have the flag.
-            io_threads = None if upgrades else self._plan.seed % 2 * 2
+            # The default depends on the machine.
+            io_threads = self._plan.seed % 2 * 2
             home, timeout = directory / self.name, self._settings.timeout
             deployment = Deployment(home, stack, has_events, sets, program, timeout, io_threads)
             self.version = deployment.cluster.status()["cluster_version"]

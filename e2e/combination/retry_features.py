@@ -9,7 +9,6 @@ from consumer_features import settle
 from model import Queue
 from workload import Step, Workload, operation, queue_option
 
-RETRY_VERSION = 6
 # Longer than any run.
 LONG_DELAY_MS = 3_600_000
 

@@ -9,8 +9,7 @@ VHOST = "settings"
 PATHS = (f"vhosts/{VHOST}?columns=protected_from_deletion", f"vhost-limits/{VHOST}", f"queues/{VHOST}?columns=policy")
 # Each matches the queue only in PCRE syntax.
 PATTERNS = (r"^[\w-.]+\<1\>$", r"^\Qa-b<1>\E$")
-QUOTAS_VERSION = 6
-# The quotas that each run has set. They are not in the notebook, because an upgrade allows them at an unknown step.
+# The quotas that each run has set.
 QUOTAS: WeakKeyDictionary[Workload, dict[str, int]] = WeakKeyDictionary()
 
 
@@ -20,12 +19,9 @@ def renew_quotas(workload: Workload) -> None:
     found = {name: value for row in cluster.read("vhost-limits/%2F") for name, value in row["value"].items()}
     if found != expected:
         raise Failure(f"the quotas read back as {found} instead of {expected}")
-    with cluster.focused_on(cluster.set_names()[0]):
-        version = cluster.status()["cluster_version"]
-    if version >= QUOTAS_VERSION:
-        for name in ("max-memory", "max-stored-bytes"):
-            expected[name] = expected.get(name, 1 << 40) + 1
-            cluster.write("PUT", f"vhost-limits/%2F/{name}", {"value": expected[name]})
+    for name in ("max-memory", "max-stored-bytes"):
+        expected[name] = expected.get(name, 1 << 40) + 1
+        cluster.write("PUT", f"vhost-limits/%2F/{name}", {"value": expected[name]})
 
 
 @operation("settings", 2, blocking=True)

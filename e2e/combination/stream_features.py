@@ -12,7 +12,6 @@ from workload import Workload, set_up
 
 from client import wire
 
-STREAMS_VERSION = 5
 # Both get every message, and the second has a size limit.
 WHOLE, LIMITED = "stream.whole", "stream.limited"
 LIMIT_BYTES = 8000
@@ -127,16 +126,11 @@ class Application:
         self._published = 0
         self._unconfirmed: set[int] = set()
         self._is_warm = False
-        self._is_declared = self._declare()
+        self._declare()
 
     def replenish(self) -> None:
-        if not self._is_warm or self._connection:
-            return
-        if not self._is_declared:
-            timeout = self._deployment.timeout
-            wait_for(lambda: None if self._declare() else "streams are still refused after the upgrade", timeout, 0.1)
-            self._is_declared = True
-        self._connect()
+        if self._is_warm and not self._connection:
+            self._connect()
 
     def send_step(self, may_have_event: bool) -> str | None:
         self._is_warm = True
@@ -196,22 +190,11 @@ class Application:
     def finish(self) -> Streams:
         return {}
 
-    def _declare(self) -> bool:
-        """Returns whether the cluster has accepted the streams, which must agree with its version."""
-        cluster = self._deployment.cluster
-        before = cluster.status()["cluster_version"]
+    def _declare(self) -> None:
         arguments = {"x-queue-type": "stream", "x-stream-max-segment-size-bytes": CHUNK_BYTES}
-        try:
-            with cluster.channel() as channel:
-                for name, limit in ((WHOLE, {}), (LIMITED, {"x-max-length-bytes": LIMIT_BYTES})):
-                    channel.call("queue.declare", queue=name, durable=True, arguments=arguments | limit)
-        except wire.Closed as refusal:
-            if before >= STREAMS_VERSION or refusal.code not in (406, 540):
-                raise
-            return False
-        if (after := cluster.status()["cluster_version"]) < STREAMS_VERSION:
-            raise Failure(f"a stream was declared at cluster version {after}")
-        return True
+        with self._deployment.cluster.channel() as channel:
+            for name, limit in ((WHOLE, {}), (LIMITED, {"x-max-length-bytes": LIMIT_BYTES})):
+                channel.call("queue.declare", queue=name, durable=True, arguments=arguments | limit)
 
     def _connect(self) -> None:
         self._connection = wire.Connection(self._workload.port(), time.monotonic() + self._deployment.timeout)

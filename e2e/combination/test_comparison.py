@@ -39,13 +39,12 @@ class ComparisonTest(unittest.TestCase):
         self.assertIsNotNone(compare(streams, {}, [], Counter()))
         self.assertIsNotNone(compare({}, streams, [], Counter()))
 
-    def test_links_may_repeat_and_reorder_only_after_a_failure(self) -> None:
+    def test_links_never_repeat_and_reorder_only_after_a_failure(self) -> None:
         for stream, actual, causes, position in [
             (PLAIN_LINK, "abab", [], 2),
             (PLAIN_LINK, "ba", [Cause.INTERRUPTION], 0),
             (PLAIN_LINK, "abb", [Cause.LINK_FAILURE], 2),
-            (PLAIN_LINK, "bab", [Cause.LINK_FAILURE, Cause.LINK_OF_RELEASE], None),
-            (PLAIN_LINK, "aa", [Cause.LINK_FAILURE, Cause.LINK_OF_RELEASE], 0),
+            (PLAIN_LINK, "ba", [Cause.LINK_FAILURE], None),
             (DEDUPLICATING_LINK, "ba", [Cause.LINK_FAILURE], None),
             (DEDUPLICATING_LINK, "abb", [Cause.LINK_FAILURE], 2),
         ]:
@@ -54,7 +53,7 @@ class ComparisonTest(unittest.TestCase):
 
     def test_a_link_failure_does_not_excuse_earlier_or_later_messages(self) -> None:
         for before, during, after, position in [
-            ("ab", "dcd", "ef", None),
+            ("ab", "dc", "ef", None),
             ("aab", "cd", "ef", 1),
             ("ba", "cd", "ef", 0),
             ("ab", "cd", "eef", 3),
@@ -113,8 +112,8 @@ class ComparisonTest(unittest.TestCase):
 
     def test_only_needed_allowances_are_counted(self) -> None:
         used: Counter[str] = Counter()
-        for actual, total in [("ab", 0), ("abb", 1)]:
-            incidents = [Incident(Cause.LINK_OF_RELEASE, EVENT)]
+        for actual, total in [("ab", 0), ("ba", 1)]:
+            incidents = [Incident(Cause.LINK_FAILURE, EVENT)]
             compare({PLAIN_LINK: messages("ab")}, {PLAIN_LINK: messages(actual)}, incidents, used)
             self.assertEqual(used.total(), total)
 

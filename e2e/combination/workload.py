@@ -26,9 +26,9 @@ CORE = "core"
 class Step:
     """Up to a few operations that are pipelined on one channel."""
 
-    def __init__(self, workload: "Workload", generator: random.Random, is_warm_up: bool, may_have_event: bool) -> None:
+    def __init__(self, workload: "Workload", generator: random.Random, may_have_event: bool) -> None:
         self.workload, self.random = workload, generator
-        self.is_warm_up, self.may_have_event = is_warm_up, may_have_event
+        self.may_have_event = may_have_event
         self.channel = generator.choice(workload.channels())
         self.is_first, self.is_full = True, False
         self._claimed: set[Queue] = set()
@@ -217,7 +217,7 @@ class Workload:
         weights = [it.weight for it in operations]
         done: list[str] = []
         while not done:
-            step = Step(self, generator, is_warm_up, may_have_event)
+            step = Step(self, generator, may_have_event)
             step.channel.client.cork(True)
             for drawn in generator.choices(operations, weights, k=generator.choice([1, 4, 8])):
                 if step.is_full or (drawn.blocking and not step.claim_all()):

@@ -15,7 +15,6 @@ from comparison import Streams
 from failure import Failure, wait_for
 from workload import Workload, set_up
 
-BRANCHES_VERSION = 5
 QUEUES = ("xa.left", "xa.right")
 SIZES = (16, 140_000, 16, 5000, 16, 16, 16, 5000, 16, 16)
 # Each branch takes at most two messages, so some are always ready.
@@ -58,7 +57,7 @@ class Application:
     def replenish(self) -> None:
         """Does the work of the next branch, because a step cannot wait for answers."""
         if not self._is_connected:
-            if not self._is_warm or self._deployment.cluster.status()["cluster_version"] < BRANCHES_VERSION:
+            if not self._is_warm:
                 return
             self._connect()
             self._fill()

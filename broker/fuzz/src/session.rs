@@ -10,7 +10,6 @@ use understudy_core::{
 use understudy_protocol::{
     ChannelId as Channel, End, Event, Method, MethodId, ReplyCode, ServerConnection, connection, sasl,
 };
-use understudy_record::version::ClusterVersion;
 use understudy_record::{Body, Epoch, Frame, Index, Message, Position, Record, Rope};
 
 use crate::convert;
