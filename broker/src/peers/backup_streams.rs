@@ -13,7 +13,7 @@ use understudy_replication::{PrimaryMessage, StreamId};
 use super::packets::StreamError;
 use super::replica::send;
 use super::tls::AcceptedStream;
-use super::{ReplicaService, convert};
+use super::{ReplicaService, base_parts, convert};
 use crate::event_loop::EventLoop;
 use crate::metrics::ReplicationBytes;
 
@@ -32,12 +32,14 @@ pub(super) struct FromBackup {
 pub(super) struct ToBackup {
     pub(super) messages: mpsc::UnboundedReceiver<PrimaryMessage>,
     pub(super) sent: ReplicationBytes,
+    pub(super) reads_parts: bool,
 }
 
 impl ReplicaService {
     /// Validates the hello and reports the new stream to the core thread.
     pub(super) async fn open_stream(&self, hello: wire::Hello) -> Result<(FromBackup, ToBackup), Status> {
         let (inconsistent_at, address) = (hello.inconsistent_at, hello.grpc_address.clone());
+        let reads_parts: bool = hello.reads_base_parts;
         let hello = convert::hello(hello, &self.cluster)?;
         let (backup, stream, events) = (hello.follower.name.clone(), self.next_stream(), self.core.events().clone());
         self.addresses.report(&backup, &address);
@@ -45,7 +47,7 @@ impl ReplicaService {
         let from_backup = FromBackup { events, stream, backup, alarms: Alarms::default() };
         from_backup.note_divergence(inconsistent_at, "the backup reconnected for a full resync").await?;
         from_backup.send(FollowerEvent::Hello(Box::new(hello), sender)).await?;
-        Ok((from_backup, ToBackup { messages, sent }))
+        Ok((from_backup, ToBackup { messages, sent, reads_parts }))
     }
 }
 
@@ -133,14 +135,16 @@ impl PacketService {
 }
 
 async fn carry(mut stream: AcceptedStream, mut from_backup: FromBackup, to_backup: ToBackup) {
-    let ToBackup { mut messages, sent } = to_backup;
+    let ToBackup { mut messages, sent, reads_parts } = to_backup;
     let outcome = loop {
         tokio::select! {
             biased; // all messages of a turn share one write
             message = messages.recv() => {
                 let Some(message) = message else { break Ok(()) };
                 sent.count(&message);
-                if let Err(error) = stream.queue(convert::primary_message_to_packet(message)) {
+                if matches!(message, PrimaryMessage::Base(_)) {
+                    stream.queue_lazily(base_parts::split(message, reads_parts).map(|part| convert::control_packet(&part)));
+                } else if let Err(error) = stream.queue(convert::primary_message_to_packet(message)) {
                     break Err(error);
                 }
             }

@@ -60,11 +60,11 @@ pub(crate) fn position(from: wire::Position) -> Position {
 
 /// The receiver joins all pieces, so their boundaries do not matter. Consecutive small frames are copied into one
 /// piece, which is cheaper than a reference count and a protobuf field for each.
-fn frames_to_wire(frames: &[Frame]) -> Vec<Bytes> {
+pub(super) fn frames_to_wire(frames: &[Frame]) -> Vec<Bytes> {
     const SMALL_BYTES: usize = 256;
     let (mut pieces, mut run) = (Vec::new(), BytesMut::new());
     for frame in frames {
-        if frame.body().len() <= SMALL_BYTES {
+        if frame.len() <= SMALL_BYTES {
             frame.pieces().for_each(|piece| run.extend_from_slice(piece));
             continue;
         }
@@ -145,6 +145,7 @@ fn hello_to_wire(hello: &Hello, cluster: &str) -> wire::Hello {
         grpc_address: String::new(),
         queue_filter: None,
         lacks_room: hello.lacks_room,
+        reads_base_parts: true,
         log_id: hello.history.log_id().map(|id| id.to_string()).unwrap_or_default(),
         committed: hello.history.committed().0,
         half_base: hello.half_base.map(|half| wire::HalfBase { epoch: half.epoch.0, sync_id: half.sync_id.0 }),
@@ -244,18 +245,12 @@ pub(super) fn primary_message_to_wire(message: PrimaryMessage) -> wire::PrimaryM
 pub(super) fn primary_message_to_packet(message: PrimaryMessage) -> Packet {
     match message {
         PrimaryMessage::Records(Records { epoch, committed, frames }) => Packet::Records { epoch, committed, frames },
-        message => Packet::Control(primary_message_to_wire(message).encode_to_vec().into()),
+        message => control_packet(&primary_message_to_wire(message)),
     }
 }
 
-pub(super) fn primary_message_in(packet: Packet) -> Result<PrimaryMessage, ConvertError> {
-    match packet {
-        Packet::Records { epoch, committed, frames } => {
-            Ok(PrimaryMessage::Records(Records { epoch, committed, frames }))
-        }
-        Packet::Control(message) => primary_message(wire::PrimaryMessage::decode(message)?),
-        _ => Err(ConvertError::Missing("message")),
-    }
+pub(super) fn control_packet(message: &wire::PrimaryMessage) -> Packet {
+    Packet::Control(message.encode_to_vec().into())
 }
 
 pub(super) fn primary_message(from: wire::PrimaryMessage) -> Result<PrimaryMessage, ConvertError> {
@@ -286,6 +281,7 @@ pub(super) fn primary_message(from: wire::PrimaryMessage) -> Result<PrimaryMessa
         Message::Lag(wire::Lag { records, bytes, age_ms }) => {
             PrimaryMessage::Lag(Lag { records, bytes, age: Duration::from_millis(age_ms) })
         }
+        Message::BasePart(_) => return Err(ConvertError::Missing("base")),
         Message::Version(version) => PrimaryMessage::Version(ClusterVersion::said(version)),
         Message::Base(base) => PrimaryMessage::Base(Base {
             epoch: Epoch(base.epoch),

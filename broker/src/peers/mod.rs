@@ -13,6 +13,7 @@ mod backlogs;
 mod backup_file;
 mod backup_streams;
 mod bandwidth;
+mod base_parts;
 pub(crate) mod convert;
 mod dial;
 mod donors;

@@ -14,6 +14,7 @@ use understudy_proto::repairs_server::RepairsServer;
 use understudy_proto::replica_server::ReplicaServer;
 use understudy_record::{Index, SealClaim, StoreId};
 
+use super::backup_streams::ToBackup;
 use super::replica::{Outgoing, read_hello, respond, send};
 use super::{RepairService, ReplicaService, Tls, convert, server_builder};
 
@@ -97,7 +98,7 @@ impl ReplicaService {
         mut incoming: Streaming<wire::FollowerMessage>,
     ) -> Result<Response<Outgoing<wire::PrimaryMessage>>, Status> {
         // A standby has its own cluster name, so the name is not checked. The log ID identifies its source (rule 9).
-        let cluster = hello.cluster.clone();
+        let (cluster, reads_parts) = (hello.cluster.clone(), hello.reads_base_parts);
         let hello = convert::hello(hello, &cluster)?;
         let (stream, events, sent) =
             (self.next_stream(), self.core.events().clone(), self.sent_to(hello.follower.name.as_str()));
@@ -117,6 +118,6 @@ impl ReplicaService {
             }
             _ = send(&events, stream, FollowerEvent::Closed).await;
         });
-        Ok(respond(messages, sent))
+        Ok(respond(ToBackup { messages, sent, reads_parts }))
     }
 }

@@ -28,6 +28,8 @@ pub(crate) struct PacketStream<S> {
     received: BytesMut,
     /// The replication's send window bounds this.
     unsent: VecDeque<Bytes>,
+    /// Packets that follow `unsent`. Each is made only when all before it are sent.
+    later: VecDeque<Box<dyn Iterator<Item = Packet> + Send + Sync>>,
     /// TLS may hold bytes that it has accepted.
     is_unflushed: bool,
 }
@@ -48,7 +50,7 @@ pub(super) enum StreamError {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
     pub(super) fn new(socket: S) -> Self {
-        Self { socket, received: BytesMut::new(), unsent: VecDeque::new(), is_unflushed: false }
+        Self { socket, received: BytesMut::new(), unsent: VecDeque::new(), later: VecDeque::new(), is_unflushed: false }
     }
 
     pub(super) fn socket(&mut self) -> &mut S {
@@ -57,7 +59,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
 
     /// Queues a packet. It is sent during [`Self::receive`] and [`Self::close`].
     pub(super) fn queue(&mut self, packet: Packet) -> Result<(), StreamError> {
-        Ok(packet.encode(&mut self.unsent)?)
+        if self.later.is_empty() {
+            return Ok(packet.encode(&mut self.unsent)?);
+        }
+        self.queue_lazily(std::iter::once(packet));
+        Ok(())
+    }
+
+    /// Queues packets that are too large to be held at once.
+    pub(super) fn queue_lazily(&mut self, packets: impl Iterator<Item = Packet> + Send + Sync + 'static) {
+        self.later.push_back(Box::new(packets));
     }
 
     pub(super) fn queue_control(&mut self, message: &impl Message) -> Result<(), StreamError> {
@@ -93,8 +104,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         }
     }
 
+    /// Whether there is something to send. Makes the next packet if that is needed.
+    fn has_unsent(&mut self) -> io::Result<bool> {
+        while self.unsent.is_empty()
+            && let Some(packets) = self.later.front_mut()
+        {
+            match packets.next() {
+                Some(packet) => packet.encode(&mut self.unsent).map_err(io::Error::other)?,
+                None => _ = self.later.pop_front(),
+            }
+        }
+        Ok(!self.unsent.is_empty())
+    }
+
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while !self.unsent.is_empty() {
+        while self.has_unsent()? {
             let (mut slices, mut bytes) = (Vec::with_capacity(self.unsent.len().min(WRITE_PIECES)), 0);
             for piece in self.unsent.iter().take(WRITE_PIECES) {
                 let piece = &piece[..piece.len().min(WRITE_BYTES - bytes)];
@@ -169,6 +193,24 @@ mod tests {
         let (left, right) = tokio::io::duplex(1000);
         let (left, right) = tokio::join!(exchange(left), exchange(right));
         assert!(left == packets && right == packets);
+    }
+
+    #[tokio::test]
+    async fn lazy_packets_keep_their_place_and_are_made_as_the_socket_takes_them() {
+        let (left, right) = tokio::io::duplex(1000);
+        let (mut left, mut right) = (PacketStream::new(left), PacketStream::new(right));
+        let (note, made) = std::sync::mpsc::channel();
+        left.queue(control(0, 5000)).unwrap();
+        left.queue_lazily((1..4).inspect(move |byte| note.send(*byte).unwrap()).map(|byte| control(byte, 5000)));
+        left.queue(control(4, 5000)).unwrap();
+        for byte in 0..5 {
+            let received = tokio::select! {
+                received = right.receive() => received.unwrap(),
+                other = left.receive() => panic!("{other:?}"),
+            };
+            assert_eq!(received, control(byte, 5000));
+            assert!(made.try_iter().all(|made| made <= byte + 1));
+        }
     }
 
     #[tokio::test]

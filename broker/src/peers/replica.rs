@@ -4,15 +4,16 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, stream};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::{ReceiverStream, UnboundedReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 use understudy_proto as wire;
 use understudy_record::{Epoch, Frame, Index, QueueId, ReplicaName};
-use understudy_replication::{PrimaryMessage, StreamId, SyncId};
+use understudy_replication::{StreamId, SyncId};
 
-use super::{AddressBook, Bandwidth, RelayTarget, convert, relayed};
+use super::backup_streams::ToBackup;
+use super::{AddressBook, Bandwidth, RelayTarget, base_parts, convert, relayed};
 use crate::handle::CoreHandle;
 use crate::metrics::{Metrics, ReplicationBytes};
 use understudy_node::{BacklogReply, BacklogRequest, Event, FollowerEvent};
@@ -162,13 +163,10 @@ pub(super) async fn read_hello(incoming: &mut Streaming<wire::FollowerMessage>) 
     }
 }
 
-pub(super) fn respond(
-    messages: mpsc::UnboundedReceiver<PrimaryMessage>,
-    sent: ReplicationBytes,
-) -> Response<Outgoing<wire::PrimaryMessage>> {
-    Response::new(Box::pin(UnboundedReceiverStream::new(messages).map(move |message| {
+pub(super) fn respond(ToBackup { messages, sent, reads_parts }: ToBackup) -> Response<Outgoing<wire::PrimaryMessage>> {
+    Response::new(Box::pin(UnboundedReceiverStream::new(messages).flat_map(move |message| {
         sent.count(&message);
-        Ok(convert::primary_message_to_wire(message))
+        stream::iter(base_parts::split(message, reads_parts).map(Ok))
     })))
 }
 

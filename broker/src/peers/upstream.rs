@@ -21,6 +21,7 @@ use understudy_proto::observation_client::ObservationClient;
 use understudy_record::{Epoch, ReplicaName};
 use understudy_replication::{Base, PrimaryMessage, SyncId};
 
+use super::base_parts::BaseParts;
 use super::convert;
 use super::dial::Transport;
 use super::donors::Donors;
@@ -193,6 +194,7 @@ impl Link {
         mut outgoing: mpsc::UnboundedReceiver<ToPrimary>,
     ) -> String {
         stream.socket().get_mut().0.adopt();
+        let mut parts = BaseParts::default();
         let error = loop {
             tokio::select! {
                 biased; // all messages of a turn share one write
@@ -202,7 +204,7 @@ impl Link {
                     }
                 }
                 packet = stream.receive() => match packet {
-                    Ok(packet) => if let Err(reason) = self.pass(convert::primary_message_in(packet)).await { return reason },
+                    Ok(packet) => if let Err(reason) = self.pass(parts.read_packet(packet)).await { return reason },
                     Err(error) => break error,
                 },
             }
@@ -227,13 +229,14 @@ impl Link {
             Ok(response) => response.into_inner(),
             Err(status) => return format!("{} refused the replication stream: {}", self.primary, status.message()),
         };
+        let mut parts = BaseParts::default();
         loop {
             let message = match messages.message().await {
                 Ok(Some(message)) => message,
                 Ok(None) => return format!("{} ended the stream", self.primary),
                 Err(status) => return format!("{}: {}", self.primary, status.message()),
             };
-            if let Err(reason) = self.pass(convert::primary_message(message)).await {
+            if let Err(reason) = self.pass(parts.read(message)).await {
                 return reason;
             }
         }
@@ -274,8 +277,9 @@ impl Link {
         runtime.spawn(async move { timeout(patience, ask).await.ok()? }).await.ok()?
     }
 
-    async fn pass(&self, message: Result<PrimaryMessage, convert::ConvertError>) -> Result<(), String> {
+    async fn pass(&self, message: Result<Option<PrimaryMessage>, convert::ConvertError>) -> Result<(), String> {
         let message = message.map_err(|error| format!("{} sent an invalid message: {error}", self.primary))?;
+        let Some(message) = message else { return Ok(()) };
         self.upstream.received.count(&message);
         if let PrimaryMessage::Base(base) = &message {
             let repeated: Option<u64> = self.repeated_bytes(base).await;
