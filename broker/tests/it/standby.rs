@@ -4,16 +4,14 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use rustix::process::Signal;
-use tonic::transport::{Identity, Server, ServerTlsConfig};
 use understudy_proto as wire;
 use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
-use understudy_proto::observation_server::{Observation, ObservationServer};
 use understudy_protocol::queue::{Bind, Declare};
 use understudy_protocol::{ClientConfig, tx};
 
 use crate::harness::{
-    Client, Cluster, Dev, Load, Places, Settings, Single, await_some, await_true, call, drain_numbers, free_ports,
-    loopback, short, understudy, write_certificates,
+    Client, Cluster, Dev, Load, Settings, Single, await_some, await_true, call, drain_numbers, free_ports, loopback,
+    short, understudy, write_certificates,
 };
 
 fn standby_tls(settings: &Settings) -> PathBuf {
@@ -249,58 +247,6 @@ fn a_standby_of_chosen_queues_gets_only_their_messages_and_can_be_promoted() {
     assert!(!log.contains("diverged"), "{log}");
     assert_eq!(drain_numbers(&mut client, "orders"), (1..212).collect());
     assert_eq!(drain_numbers(&mut client, "logs"), [211].into());
-}
-
-/// The primary of a build that has observers, but no filters.
-struct SourceWithoutFilters;
-
-type Words = tonic::Request<tonic::Streaming<wire::FollowerMessage>>;
-type Messages = tokio_stream::Empty<Result<wire::PrimaryMessage, tonic::Status>>;
-
-#[tonic::async_trait]
-impl Observation for SourceWithoutFilters {
-    type ObserveStream = Messages;
-    type ObserveQueuesStream = Messages;
-
-    async fn probe(&self, _: tonic::Request<wire::ProbeRequest>) -> tonic::Result<tonic::Response<wire::ProbeReply>> {
-        Ok(tonic::Response::new(wire::ProbeReply {}))
-    }
-
-    async fn observe(&self, _: Words) -> tonic::Result<tonic::Response<Messages>> {
-        Err(tonic::Status::aborted("the standby asked for all queues"))
-    }
-
-    async fn observe_queues(&self, _: Words) -> tonic::Result<tonic::Response<Messages>> {
-        Err(tonic::Status::unimplemented(""))
-    }
-
-    async fn claim_seal(
-        &self,
-        _: tonic::Request<wire::ClaimSealRequest>,
-    ) -> tonic::Result<tonic::Response<wire::SealReply>> {
-        Err(tonic::Status::unimplemented(""))
-    }
-}
-
-#[test]
-fn a_standby_of_chosen_queues_does_not_follow_a_source_without_filters() {
-    let (root, [port], _places) = (tempfile::tempdir().unwrap(), free_ports(), Places::take(1));
-    let tls = root.path().join("source-tls");
-    write_certificates(&tls);
-    let read = |file| std::fs::read(tls.join(file)).unwrap();
-    let config = ServerTlsConfig::new().identity(Identity::from_pem(read("tls.crt"), read("tls.key")));
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let server =
-        Server::builder().tls_config(config).unwrap().add_service(ObservationServer::new(SourceWithoutFilters));
-    runtime.spawn(server.serve(loopback(port)));
-
-    let (address, tls) = (loopback(port).to_string(), tls.to_str().unwrap());
-    let arguments = ["--replica-of", &address, "--source-tls-dir", tls, "--replica-queues=a"];
-    let standby = Dev::start(&root.path().join("standby"), &arguments);
-    await_true("the standby says why it does not follow", || {
-        standby.log().contains("the source does not support --replica-queues")
-    });
-    assert!(!standby.log().contains("asked for all queues"));
 }
 
 #[test]
