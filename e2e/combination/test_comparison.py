@@ -45,6 +45,7 @@ class ComparisonTest(unittest.TestCase):
             (PLAIN_LINK, "ba", [Cause.INTERRUPTION], 0),
             (PLAIN_LINK, "abb", [Cause.LINK_FAILURE], 2),
             (PLAIN_LINK, "ba", [Cause.LINK_FAILURE], None),
+            (PLAIN_LINK, "aa", [Cause.LINK_FAILURE], 0),
             (DEDUPLICATING_LINK, "ba", [Cause.LINK_FAILURE], None),
             (DEDUPLICATING_LINK, "abb", [Cause.LINK_FAILURE], 2),
         ]:
