@@ -6,12 +6,9 @@
 //! The API server refuses most mistakes already, by the schema and CEL rules of `yaml/brokercluster.yaml` (generated from
 //! these types; a test fails if it is stale); the parse repeats them, because an old object may predate a rule.
 //!
-//! The released types are exhaustive, so fields added after 0.2.0 are in their successor, [`extended::Extended`].
-//!
 //! What this crate does not do: it speaks to no API server and knows no other Kubernetes object.
 
 mod amount;
-pub mod extended;
 pub mod group;
 mod recovery_status;
 pub mod sidecar;
@@ -25,14 +22,15 @@ pub use group::{BrokerGroup, BrokerGroupStatus};
 pub use recovery_status::{BackupStatus, ObserverStatus, ReplicationLag, StandbyStatus};
 pub use spec::{
     Backup, BackupConnections, Broker, BrokerCluster, BrokerClusterSpec, ClientCertificates, ClientTls, Clients,
-    ClusterMode, CommonMetadata, ConfigMapKeyRef, Day, Durability, Failover, Gateway, GatewayResources,
-    GroupMembership, IpBlock, IpFamily, IpFamilyPolicy, IssuerRef, Links, LocalRef, LogFormat, LoginFrom,
-    MaintenanceWindow, Management, Memory, Metadata, Monitoring, NetworkPolicies, ObjectStoreAccess, OidcTokens,
-    Plaintext, PodMonitor, PodTemplate, Primary, Promotion, ProxyProtocol, PullPolicy, ReplaceLostBackups, ReplicaOf,
-    Replicate, Replication, Resources, Restore, Retention, SaslMechanism, Scheduling, SecretKeyRef, Selector,
-    SelectorOperator, SelectorRequirement, Service, ServiceAccountTokens, ServiceType, SnapshotSource, Spread,
-    StandbyAccess, Storage, TlsVersion, Tokens, Toleration, TopologyAccess, TopologySpread, TrafficPolicy,
-    TrafficSource, Update, UpdateStrategy, Users, WhatToDo, WhenUnsatisfiable,
+    ClusterMode, CommonMetadata, ConfigMapKeyRef, ConsoleLogin, Day, DisruptionBudget, Durability, Failover, Gateway,
+    GatewayResources, GroupMembership, IpBlock, IpFamily, IpFamilyPolicy, IssuerRef, Links, LocalRef, LogFormat,
+    LoginFrom, MaintenanceWindow, Management, Memory, Metadata, Monitoring, NetworkPolicies, ObjectStoreAccess,
+    OidcRole, OidcTokens, Plaintext, PodMonitor, PodTemplate, Primary, Promote, Promotion, ProxyProtocol, PullPolicy,
+    ReplaceLostBackups, ReplicaOf, Replicate, Replication, Resources, Restore, Retention, SaslMechanism, Scheduling,
+    SecretKeyRef, Selector, SelectorOperator, SelectorRequirement, Service, ServiceAccountTokens, ServiceType,
+    Sidecars, SlowReplicas, SnapshotSource, Spread, StandbyAccess, Storage, Tenant, TlsVersion, Tokens, Toleration,
+    TopologyAccess, TopologySpread, TrafficPolicy, TrafficSource, Update, UpdateStrategy, Users, WhatToDo,
+    WhenUnsatisfiable,
 };
 pub use status::{
     BrokerClusterStatus, CatchUpProgress, Condition, ConditionStatus, DefinitionsStatus, FailoverRecord, GatewayStatus,

@@ -13,7 +13,6 @@ use kube::core::NamespaceResourceScope;
 use kube::{Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use understudy_crds::extended::Extended;
 use understudy_crds::{BrokerCluster, BrokerClusterStatus, ConditionStatus, LastSwitchover};
 use understudy_loadgen::Target;
 use understudy_record::{Identity, Member};
@@ -44,7 +43,7 @@ pub struct Cluster {
 impl Cluster {
     pub(crate) async fn create(space: &Space, name: &str, spec: serde_json::Value) -> Result<Self> {
         let cluster = Self { client: space.client.clone(), namespace: space.namespace.clone(), name: name.to_owned() };
-        let object: Extended<BrokerCluster> = serde_json::from_value(json!({
+        let object: BrokerCluster = serde_json::from_value(json!({
             "apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster", "metadata": { "name": name }, "spec": spec,
         }))?;
         cluster.api().create(&PostParams::default(), &object).await?;

@@ -4,7 +4,7 @@
 //!
 //! - `model`: shared types and pure functions.
 //! - `reconcile`: [`validate`], [`dereference`], [`build`] and [`apply`] the cluster's Kubernetes objects.
-//! - [`status`]: computes and writes the status.
+//! - `status`: computes and writes the status.
 //! - `supervisor`: one task per cluster for elections, switchovers, rollouts and routing.
 //! - `topology`: reconciles queues, users and the other topology resources with the brokers.
 //! - `group`: reconciles BrokerGroups, whose sets are ordinary clusters.
@@ -23,20 +23,13 @@ mod leader;
 mod metrics;
 mod model;
 mod reconcile;
-pub mod status;
+mod status;
 mod stop_after_writes;
 mod supervisor;
 mod topology;
 mod watch_retry;
 
-pub use model::names;
 pub use reconcile::{apply, build, claim_metadata, dereference, validate};
-
-/// The public interface of the per-cluster supervisors.
-pub mod failover {
-    pub use crate::model::assignment::{Assignment, ClusterKey, GivenDefinitions};
-    pub use crate::supervisor::Supervisors as Failovers;
-}
 
 use anyhow::Context as _;
 use futures::FutureExt;

@@ -14,7 +14,22 @@ use serde_json::{Value, json};
 pub use status::{BrokerGroupStatus, MoveStatus, SetState, SetStatus, VhostStatus};
 pub use validated::{InvalidGroup, ValidatedGroup};
 
-use crate::spec::{Backup, BrokerClusterSpec, Gateway, ObjectStoreAccess};
+use crate::spec::{Backup, BrokerClusterSpec, Gateway, ObjectStoreAccess, Sidecars};
+
+/// Fields of a BrokerCluster that a template lacks. The sets cannot share a node port, the group has its own `sidecars`,
+/// and a template may have neither `gateway` nor `replicaOf`.
+const NOT_IN_TEMPLATE: [&str; 10] = [
+    "service.amqpNodePort",
+    "service.amqpsNodePort",
+    "anyService.amqpNodePort",
+    "anyService.amqpsNodePort",
+    "standbyAccess.nodePort",
+    "sidecars",
+    "gateway.disruptionBudget",
+    "gateway.service.amqpNodePort",
+    "gateway.service.amqpsNodePort",
+    "replicaOf.promote",
+];
 
 /// Desired state of a group: several broker clusters, called sets, that serve clients at one address.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -89,6 +104,10 @@ pub struct BrokerGroupSpec {
     /// brokercluster.spec.gateway`.
     #[serde(default)]
     pub gateway: Gateway,
+    /// Prepares namespaces for sidecar gateways. A pod there with the label `understudy.dev/gateway: NAME.NAMESPACE` gets a
+    /// gateway at `localhost:5672`, and keeps its connections while other nodes are drained. Default: no namespaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sidecars: Option<Sidecars>,
     /// Switch primaries over, one at a time, until they are spread evenly over the nodes. Default: `true`.
     #[serde(default = "spreads_by_default")]
     pub spread_primaries: bool,
@@ -104,7 +123,6 @@ pub struct BrokerGroupSpec {
 
 /// The backup that a new group or some of its sets start from.
 #[derive(schemars::JsonSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct GroupRestore {
     /// URL of a group's backup, starting with `s3://`, `gs://` or `az://`. If `sets` has exactly one entry, it may also
     /// be that set's own backup, or end with `/` to select the newest backup under that prefix.
@@ -146,7 +164,7 @@ pub struct PlacementRule {
 pub fn definition() -> Value {
     let mut crd = json!(BrokerGroup::crd());
     let schema = &mut crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
-    crate::extended::schema::add_to_group(&mut schema["properties"]["spec"]);
+    trim_template(&mut schema["properties"]["spec"]["properties"]["template"]);
     visit(schema, &|field| field.retain(|key, value| key != "nullable" || *value != false));
     // These two keep their types, defaults and rules. The BrokerCluster CRD describes their fields.
     for name in ["template", "gateway"] {
@@ -156,6 +174,23 @@ pub fn definition() -> Value {
         }
     }
     crd
+}
+
+/// Removes [`NOT_IN_TEMPLATE`] from the template's schema, with the rules that refer to those fields.
+fn trim_template(template: &mut Value) {
+    const RULES: &str = "x-kubernetes-validations";
+    for path in NOT_IN_TEMPLATE {
+        let mut parents: Vec<&str> = path.split('.').collect();
+        let name: &str = parents.pop().unwrap_or_default();
+        let parent: &mut Value = parents.into_iter().fold(&mut *template, |schema, it| &mut schema["properties"][it]);
+        parent["properties"].as_object_mut().into_iter().for_each(|fields| drop(fields.remove(name)));
+        let Some(keywords) = parent.as_object_mut() else { continue };
+        let Some(Value::Array(rules)) = keywords.get_mut(RULES) else { continue };
+        rules.retain(|it| !it["rule"].to_string().contains(&format!("self.{name})")));
+        if rules.is_empty() {
+            keywords.remove(RULES);
+        }
+    }
 }
 
 /// Applies `edit` to a schema and to all schemas nested in it.

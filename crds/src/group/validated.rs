@@ -38,8 +38,8 @@ pub enum InvalidGroup {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct ValidatedGroup {
-    /// The template and the gateways as one cluster with the group's name and UID. The objects that the sets share are
-    /// built from it.
+    /// The template, the gateways and the sidecars as one cluster with the group's name and UID. The objects that the sets
+    /// share are built from it.
     pub shared: ValidatedCluster,
     /// The sets that the group creates.
     pub owned: Vec<ClusterName>,
@@ -182,7 +182,11 @@ fn parse_shared(group: &BrokerGroup) -> Result<ValidatedCluster, InvalidCluster>
     annotations.retain(|key, _| key == RECONCILE_ANNOTATION || key == crate::DEFAULTS_ANNOTATION);
     ValidatedCluster::parse(&BrokerCluster {
         metadata: ObjectMeta { annotations: Some(annotations), ..group.metadata.clone() },
-        spec: BrokerClusterSpec { gateway: Some(group.spec.gateway.clone()), ..group.spec.template.clone() },
+        spec: BrokerClusterSpec {
+            gateway: Some(group.spec.gateway.clone()),
+            sidecars: group.spec.sidecars.clone(),
+            ..group.spec.template.clone()
+        },
         status: None,
     })
 }

@@ -13,4 +13,20 @@ pub struct TopologyAccess {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256), inner(regex(pattern = r"^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$"), length(max = 63)))]
     pub allowed_namespaces: Vec<String>,
+    /// Other namespaces whose topology resources may refer to this cluster, each confined to named virtual hosts. An entry
+    /// takes precedence over `allowedNamespaces`. Default: none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256))]
+    pub tenants: Vec<Tenant>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Tenant {
+    /// Name of the namespace. The cluster's own namespace is never confined.
+    #[schemars(regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"), length(max = 63))]
+    pub namespace: String,
+    /// Exact names of the virtual hosts that its resources may create and use.
+    #[schemars(length(max = 256), inner(length(min = 1, max = 255)))]
+    pub vhosts: Vec<String>,
 }

@@ -51,6 +51,11 @@ pub struct Failover {
     /// delay. Default: off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replace_lost_backups: Option<ReplaceLostBackups>,
+    /// What the primary does about a replica that is much slower than the others. `Avoid` removes such a backup from the
+    /// in-sync set at once if `minInSync` allows, and switches over if the primary's own disk is slow. `Tolerate` waits for
+    /// it within `backupTimeout` and `stallTimeout`. A change needs no restart. Default: `Avoid`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slow_replicas: Option<SlowReplicas>,
 }
 
 /// Automatic replacement of lost backups.
@@ -77,6 +82,13 @@ pub enum Promotion {
     Manual,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub enum SlowReplicas {
+    Avoid,
+    Tolerate,
+}
+
 fn default_lease_duration() -> String {
     "10s".into()
 }
@@ -97,6 +109,7 @@ impl Default for Failover {
             stall_timeout: default_stall_timeout(),
             promotion: Promotion::default(),
             replace_lost_backups: None,
+            slow_replicas: None,
         }
     }
 }

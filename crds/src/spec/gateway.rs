@@ -1,4 +1,4 @@
-//! `spec.gateway`.
+//! `spec.gateway` and `spec.sidecars`.
 
 #![allow(unreachable_pub, reason = "KubeSchema derives a private twin of each type that carries its visibility")]
 
@@ -8,7 +8,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{LocalRef, LogFormat, PodTemplate, ProxyProtocol, PullPolicy, SecretKeyRef, Service};
+use super::{DisruptionBudget, LocalRef, LogFormat, PodTemplate, ProxyProtocol, PullPolicy, SecretKeyRef, Service};
 use crate::amount::Amount;
 
 /// Settings of a cluster's gateways.
@@ -85,6 +85,9 @@ pub struct Gateway {
     /// tolerations and affinity: gateways do not inherit `spec.scheduling`.
     #[serde(default)]
     pub pod_template: PodTemplate,
+    /// The PodDisruptionBudget of the gateways. Default: one eviction at a time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disruption_budget: Option<DisruptionBudget>,
 }
 
 fn default_replicas() -> i32 {
@@ -110,6 +113,7 @@ impl Default for Gateway {
             proxy_protocol: None,
             service: Service::default(),
             pod_template: PodTemplate::default(),
+            disruption_budget: None,
         }
     }
 }
@@ -130,4 +134,20 @@ pub struct GatewayResources {
     /// Set no CPU limit. Cannot be combined with `limits.cpu`. Default: `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub omit_cpu_limit: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Sidecars {
+    /// Namespaces in which the operator keeps the Secret `NAME.NAMESPACE-sidecar`, with the brokers' addresses and CA. It
+    /// holds no credentials. List the cluster's own namespace too if applications run there.
+    #[schemars(length(max = 256), inner(regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"), length(max = 63)))]
+    pub namespaces: Vec<String>,
+    /// CA certificates with which sidecars verify the brokers. Default: as for `gateway.brokerCa`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub broker_ca: Option<SecretKeyRef>,
+    /// Name that sidecars expect in the brokers' certificate. Default: as for `gateway.brokerServerName`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub broker_server_name: Option<String>,
 }

@@ -11,6 +11,7 @@ mod clients;
 mod common_metadata;
 mod consent;
 mod contents;
+mod disruption_budget;
 mod failover;
 mod gateway;
 mod links;
@@ -39,10 +40,13 @@ pub use clients::{
     SecretKeyRef, TlsVersion,
 };
 pub use common_metadata::CommonMetadata;
-pub use consent::TopologyAccess;
+pub use consent::{Tenant, TopologyAccess};
 pub use contents::{ConfigMapKeyRef, Users};
-pub use failover::{Failover, Primary, Promotion, ReplaceLostBackups, Replicate, Replication, SnapshotSource};
-pub use gateway::{Gateway, GatewayResources};
+pub use disruption_budget::DisruptionBudget;
+pub use failover::{
+    Failover, Primary, Promotion, ReplaceLostBackups, Replicate, Replication, SlowReplicas, SnapshotSource,
+};
+pub use gateway::{Gateway, GatewayResources, Sidecars};
 pub use links::Links;
 pub use management::Management;
 pub use membership::GroupMembership;
@@ -54,9 +58,9 @@ pub use pods::{
 };
 pub use resources::{Memory, Resources};
 pub use service::{IpFamily, IpFamilyPolicy, Service, ServiceType, TrafficPolicy};
-pub use standby::{ReplicaOf, StandbyAccess};
+pub use standby::{Promote, ReplicaOf, StandbyAccess};
 pub use storage::{Retention, Storage, WhatToDo};
-pub use tokens::{OidcTokens, ServiceAccountTokens, Tokens};
+pub use tokens::{ConsoleLogin, OidcRole, OidcTokens, ServiceAccountTokens, Tokens};
 
 /// Desired state of a broker cluster: one primary that serves clients, and backups that replicate its log.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -108,11 +112,11 @@ pub use tokens::{OidcTokens, ServiceAccountTokens, Tokens};
     ),
     // Here, where the status is seen: a size that no volume has got can be taken back.
     validation = Rule::new(
-        "quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.spec.storage.size))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.volumeSize) && quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.status.volumeSize))) >= 0)"
+        "(has(self.spec.storage.replaceVolumes) && self.spec.storage.replaceVolumes) || quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.spec.storage.size))) >= 0 || (has(oldSelf.status) && has(oldSelf.status.volumeSize) && quantity(string(self.spec.storage.size)).compareTo(quantity(string(oldSelf.status.volumeSize))) >= 0)"
     ).message("storage.size can only grow, because volumes cannot shrink: use at least the previous size, or status.volumeSize after a failed expansion, or set storage.replaceVolumes").field_path(".spec.storage.size"),
     // A cluster that never had a primary may get the field back after it was removed by mistake.
     validation = Rule::new(
-        "!has(self.spec.replicaOf) || has(oldSelf.spec.replicaOf) || !has(oldSelf.status) || !has(oldSelf.status.epoch)"
+        "(has(self.spec.replicaOf) && has(self.spec.replicaOf.promote)) || !has(self.spec.replicaOf) || has(oldSelf.spec.replicaOf) || !has(oldSelf.status) || !has(oldSelf.status.epoch)"
     ).message("replicaOf cannot be added to a cluster that has its own data: remove the field, or create the standby as a new cluster with empty volumes").field_path(".spec.replicaOf"),
 )]
 #[serde(rename_all = "camelCase")]
@@ -191,6 +195,9 @@ pub struct BrokerClusterSpec {
     /// Placement of the broker pods on nodes.
     #[serde(default)]
     pub scheduling: Scheduling,
+    /// The PodDisruptionBudget of the brokers. Default: one eviction at a time, or no budget with one replica.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disruption_budget: Option<DisruptionBudget>,
     /// Overrides merged into the generated pod template. Objects merge field by field. Containers, volumes, environment
     /// variables and image pull Secrets merge by name, ports by number, volume mounts by path and host aliases by IP
     /// address. Other lists are replaced.
@@ -218,6 +225,10 @@ pub struct BrokerClusterSpec {
     /// gateways. Default: no gateways.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Gateway>,
+    /// Prepares namespaces for sidecar gateways. A pod there with the label `understudy.dev/gateway: NAME.NAMESPACE` gets a
+    /// gateway at `localhost:5672`, and keeps its connections while other nodes are drained. Default: no namespaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sidecars: Option<Sidecars>,
     /// The management API, the web console and per-queue metrics.
     #[serde(default)]
     pub management: Management,
@@ -297,12 +308,14 @@ impl Default for BrokerClusterSpec {
             memory: Memory::default(),
             broker: Broker::default(),
             scheduling: Scheduling::default(),
+            disruption_budget: None,
             pod_template: PodTemplate::default(),
             common_metadata: CommonMetadata::default(),
             service: Service::default(),
             any_service: None,
             clients: Clients::default(),
             gateway: None,
+            sidecars: None,
             management: Management::default(),
             users: Users::default(),
             definitions: None,

@@ -20,7 +20,10 @@ use serde::{Deserialize, Serialize};
     ).message("service.loadBalancerClass and service.loadBalancerSourceRanges apply only to LoadBalancer Services: change service.type or remove the fields"),
     validation = Rule::new(
         "!has(self.ipFamilies) || self.ipFamilies.size() < 2 || (self.ipFamilies[0] != self.ipFamilies[1] && has(self.ipFamilyPolicy) && self.ipFamilyPolicy != 'SingleStack')"
-    ).message("service.ipFamilies can have two entries only if they differ and ipFamilyPolicy is PreferDualStack or RequireDualStack")
+    ).message("service.ipFamilies can have two entries only if they differ and ipFamilyPolicy is PreferDualStack or RequireDualStack"),
+    validation = Rule::new(
+        "(!has(self.amqpNodePort) && !has(self.amqpsNodePort)) || (has(self.type) && self.type != 'ClusterIP')"
+    ).message("node ports apply only to NodePort and LoadBalancer Services: change type or remove them")
 )]
 pub struct Service {
     /// Type of the Service. Default: `ClusterIP`.
@@ -53,6 +56,14 @@ pub struct Service {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_535))]
     pub amqps_port: Option<i32>,
+    /// Node port for unencrypted AMQP. Requires type `NodePort` or `LoadBalancer`. Default: chosen by Kubernetes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65_535))]
+    pub amqp_node_port: Option<i32>,
+    /// Node port for AMQP over TLS. Requires type `NodePort` or `LoadBalancer`. Default: chosen by Kubernetes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65_535))]
+    pub amqps_node_port: Option<i32>,
     /// Whether Services use one IP family or both. `spec.service` sets this for all the cluster's Services, unless
     /// `spec.anyService` or `spec.gateway.service` sets this or `ipFamilies`. Default: `SingleStack`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

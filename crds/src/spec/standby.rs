@@ -39,11 +39,26 @@ pub struct ReplicaOf {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub vhosts: Option<String>,
+    /// Promotes the standby, which cannot be undone; `replicaOf` is then ignored. `Planned` waits until the source is sealed
+    /// and the standby has its whole log. `Emergency` does not wait, and loses the messages that the standby lacks. Default:
+    /// the standby keeps following.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promote: Option<Promote>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub enum Promote {
+    Planned,
+    Emergency,
 }
 
 /// How remote standbys reach this cluster.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(validation = Rule::new("(!has(self.nodePort)) || (has(self.serviceType) && self.serviceType != 'ClusterIP')").message(
+    "node ports apply only to NodePort and LoadBalancer Services: change serviceType or remove them"
+))]
 pub struct StandbyAccess {
     /// Type of the Service `NAME-replication`. Default: `ClusterIP`.
     #[serde(default)]
@@ -55,4 +70,8 @@ pub struct StandbyAccess {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub standbys_from: Option<Vec<TrafficSource>>,
+    /// Node port for standbys. Requires `serviceType` `NodePort` or `LoadBalancer`. Default: chosen by Kubernetes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65_535))]
+    pub node_port: Option<i32>,
 }

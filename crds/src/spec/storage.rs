@@ -34,6 +34,11 @@ pub struct Storage {
     /// Retention policy for the PersistentVolumeClaims.
     #[serde(default)]
     pub retention: Retention,
+    /// Lets the operator delete claims that have another StorageClass or a larger size than the spec, one replica at a time and
+    /// only while all others are in sync. Each replica then resyncs onto a new volume. Needs three replicas, and one more than
+    /// `minInSync`. Default: `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replace_volumes: bool,
 }
 
 /// Retention policy for PersistentVolumeClaims.
@@ -72,6 +77,12 @@ fn default_size() -> Amount {
 
 impl Default for Storage {
     fn default() -> Self {
-        Self { size: default_size(), storage_class_name: None, free_watermark: None, retention: Retention::default() }
+        Self {
+            size: default_size(),
+            storage_class_name: None,
+            free_watermark: None,
+            retention: Retention::default(),
+            replace_volumes: false,
+        }
     }
 }

@@ -2,6 +2,8 @@
 
 #![allow(unreachable_pub, reason = "KubeSchema derives a private twin of each type that carries its visibility")]
 
+use std::collections::BTreeMap;
+
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -76,6 +78,51 @@ pub struct OidcTokens {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub ca_secret_name: Option<String>,
+    /// Claim that lists a person's groups. Dots select a nested claim, as in `realm_access.roles`. Requires brokers of version
+    /// 0.3.0. Default: `groups`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = "^[!-~]+$"), length(min = 1, max = 253))]
+    pub groups_claim: Option<String>,
+    /// Groups whose members have full access, unless they have a stored user. Requires brokers of version 0.3.0. Default: none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256), inner(length(min = 1, max = 253)))]
+    pub admin_groups: Vec<String>,
+    /// Gives the members of groups the tags and permissions of stored users. A person gets those of all matching entries,
+    /// unless the person has a stored user. Requires brokers of version 0.3.0. Default: none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256))]
+    pub roles: Vec<OidcRole>,
+    /// Offers single sign-on in the web console. Requires brokers of version 0.3.0. Default: only passwords.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub console: Option<ConsoleLogin>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct OidcRole {
+    /// Name of the group, exactly as in the tokens.
+    #[schemars(length(min = 1, max = 253))]
+    pub group: String,
+    /// Stored user that serves as the role. It needs no password.
+    #[schemars(regex(pattern = "^[A-Za-z0-9_.:@-]+$"), length(min = 1, max = 63))]
+    pub user: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ConsoleLogin {
+    /// ID of a public client at the provider, with the console's URL as a redirect URI. If it equals `audience`, the console
+    /// logs in with the ID token, and otherwise with the access token.
+    #[schemars(regex(pattern = "^[!-~]+$"), length(min = 1, max = 253))]
+    pub client_id: String,
+    /// Scopes to request besides `openid`, `profile` and `email`. Default: none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(regex(pattern = "^[!-~]+$"), length(min = 1, max = 253)))]
+    pub scopes: Vec<String>,
+    /// Further parameters of the authorization request, such as `audience` or `resource`. `scope` replaces all scopes.
+    /// Default: none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub parameters: BTreeMap<String, String>,
 }
 
 fn default_username_claim() -> String {

@@ -4,7 +4,7 @@ use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterReference, DeletionPolicy, QueueType, TopologyStatus, default_vhost, delete, retain};
+use super::{ClassicOrQuorum, ClusterReference, DeletionPolicy, TopologyStatus, default_vhost, delete, retain};
 
 /// Desired state of the virtual host.
 #[derive(CustomResource, JsonSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub struct VhostSpec {
     pub tags: Vec<String>,
     /// Type of new durable queues that are declared without one. Default: `classic`.
     #[serde(default)]
-    pub default_queue_type: QueueType,
+    pub default_queue_type: ClassicOrQuorum,
     /// Whether deleting this resource deletes the virtual host from the broker. `delete` also deletes all its queues and
     /// their messages. Default: `retain`.
     #[serde(default = "retain")]

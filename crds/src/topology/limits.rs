@@ -12,7 +12,6 @@ use crate::Amount;
 #[kube(group = "understudy.dev", version = "v1alpha1", kind = "TopicPermission", plural = "topicpermissions")]
 #[kube(namespaced, status = "TopologyStatus", doc = "The routing keys that a user may use on a topic exchange.")]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct TopicPermissionSpec {
     /// The BrokerCluster that holds the topic permission.
     pub cluster_reference: ClusterReference,
@@ -35,7 +34,6 @@ pub struct TopicPermissionSpec {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct TopicPatterns {
     /// Name of the topic exchange.
     #[schemars(length(min = 1, max = 255))]
@@ -53,7 +51,6 @@ pub struct TopicPatterns {
 #[kube(group = "understudy.dev", version = "v1alpha1", kind = "OperatorPolicy", plural = "operatorpolicies")]
 #[kube(namespaced, status = "TopologyStatus", doc = "Upper bounds for the arguments and policies of queues.")]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct OperatorPolicySpec {
     /// The BrokerCluster that holds the operator policy. It must be in this namespace.
     pub cluster_reference: ClusterReference,
@@ -83,7 +80,6 @@ pub struct OperatorPolicySpec {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
-#[non_exhaustive]
 pub enum QueueSelection {
     #[default]
     Queues,
@@ -97,7 +93,6 @@ pub enum QueueSelection {
 #[kube(group = "understudy.dev", version = "v1alpha1", kind = "UsageLimit", plural = "usagelimits")]
 #[kube(namespaced, status = "TopologyStatus", doc = "One limit of a virtual host or a user.")]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct UsageLimitSpec {
     /// The BrokerCluster that holds the limit. It must be in this namespace.
     pub cluster_reference: ClusterReference,
@@ -116,9 +111,9 @@ pub struct UsageLimitSpec {
     /// `max-channels` only to a user.
     pub name: LimitName,
     /// The highest number allowed. `0` allows none. Required, except for `max-memory` and `max-stored-bytes`.
-    #[serde(default = "no_value", skip_serializing_if = "is_no_value")]
-    #[schemars(range(min = 0, max = 2_147_483_647))]
-    pub value: i32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "i32", range(min = 0, max = 2_147_483_647))]
+    pub value: Option<i32>,
     /// The size for `max-memory` or `max-stored-bytes`, in bytes or as a quantity such as `512Mi`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quantity: Option<Amount>,
@@ -130,7 +125,6 @@ pub struct UsageLimitSpec {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(inline)]
-#[non_exhaustive]
 pub enum LimitName {
     MaxConnections,
     MaxQueues,
@@ -149,13 +143,4 @@ impl LimitName {
             Self::MaxStoredBytes => "max-stored-bytes",
         }
     }
-}
-
-/// Stands for an omitted [`UsageLimitSpec::value`], whose released type is not optional. The schema allows no negative value.
-fn no_value() -> i32 {
-    -1
-}
-
-fn is_no_value(value: &i32) -> bool {
-    *value == no_value()
 }

@@ -4,14 +4,15 @@ use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterReference, DeletionPolicy, QueueType, Reference, Table, TopologyStatus, default_vhost, delete};
+use super::{
+    ClassicOrQuorum, ClusterReference, DeletionPolicy, Reference, Table, TopologyStatus, default_vhost, delete,
+};
 
 /// Desired state of the shovel.
 #[derive(CustomResource, JsonSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(group = "understudy.dev", version = "v1alpha1", kind = "Shovel", plural = "shovels", namespaced)]
 #[kube(status = "TopologyStatus", doc = "A shovel, which moves messages between brokers or virtual hosts.")]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ShovelSpec {
     /// The BrokerCluster that runs the shovel. It must be in this namespace.
     pub cluster_reference: ClusterReference,
@@ -100,7 +101,6 @@ pub struct ShovelSpec {
 #[kube(group = "understudy.dev", version = "v1alpha1", kind = "Federation", plural = "federations", namespaced)]
 #[kube(status = "TopologyStatus", doc = "A federation upstream, which a policy selects for exchanges and queues.")]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct FederationSpec {
     /// The BrokerCluster that runs the upstream. It must be in this namespace.
     pub cluster_reference: ClusterReference,
@@ -140,7 +140,7 @@ pub struct FederationSpec {
     pub message_ttl: Option<i32>,
     /// Type of that queue. Default: `classic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub queue_type: Option<QueueType>,
+    pub queue_type: Option<ClassicOrQuorum>,
     /// `never` keeps that queue when its link is removed. Default: `default`, which drains and deletes it.
     #[serde(default)]
     pub resource_cleanup_mode: CleanupMode,
@@ -163,7 +163,6 @@ pub struct FederationSpec {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
-#[non_exhaustive]
 pub enum CleanupMode {
     #[default]
     Default,

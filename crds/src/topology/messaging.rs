@@ -4,7 +4,7 @@ use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterReference, DeletionPolicy, QueueType, Table, TopologyStatus, default_vhost, delete, retain};
+use super::{ClusterReference, DeletionPolicy, Table, TopologyStatus, default_vhost, delete, retain};
 
 /// Desired state of the queue.
 #[derive(CustomResource, JsonSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -38,6 +38,15 @@ pub struct QueueSpec {
     /// `retain`.
     #[serde(default = "retain")]
     pub deletion_policy: DeletionPolicy,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum QueueType {
+    Classic,
+    Quorum,
+    Stream,
 }
 
 /// Desired state of the exchange.
@@ -160,6 +169,7 @@ pub enum ApplyTo {
     ClassicQueues,
     QuorumQueues,
     Exchanges,
+    Streams,
 }
 
 fn yes() -> bool {

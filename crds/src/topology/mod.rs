@@ -3,10 +3,6 @@
 //!
 //! Field names follow RabbitMQ's Messaging Topology Operator. All kinds share [`ClusterReference`], [`DeletionPolicy`]
 //! and [`TopologyStatus`]. Use [`definitions`] to get the CRDs: the derived `crd()` functions lack the shared rules.
-//!
-//! The CRDs also allow a Queue's `type: stream` and a Policy's `applyTo: streams`. [`QueueType`] and [`ApplyTo`] are released as
-//! exhaustive enums and lack these values, so read such resources as dynamic objects. A [`QueueSpec`] declares a stream with the
-//! argument `x-queue-type`.
 
 mod access;
 mod limits;
@@ -25,6 +21,7 @@ pub use limits::{
 pub use links::{CleanupMode, Federation, FederationSpec, Shovel, ShovelSpec};
 pub use messaging::{
     ApplyTo, Binding, BindingSpec, DestinationType, Exchange, ExchangeSpec, Policy, PolicySpec, Queue, QueueSpec,
+    QueueType,
 };
 pub use schema::definitions;
 
@@ -57,7 +54,7 @@ pub enum DeletionPolicy {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
-pub enum QueueType {
+pub enum ClassicOrQuorum {
     #[default]
     Classic,
     Quorum,

@@ -77,10 +77,10 @@ pub fn definitions() -> Vec<Value> {
         complete::<Vhost>("name", &VHOST_RULES),
         complete::<User>("name serviceAccountName", &USER_RULES),
         complete::<Permission>("vhost user userReference", &[ONE_USER]),
-        with_value(complete::<Queue>("name vhost type durable autoDelete arguments", &[]), "type", "stream"),
+        complete::<Queue>("name vhost type durable autoDelete arguments", &[]),
         complete::<Exchange>("name vhost type durable autoDelete internal arguments", &[]),
         complete::<Binding>("vhost source destination destinationType routingKey arguments", &[]),
-        with_value(complete::<Policy>("name vhost", &[]), "applyTo", "streams"),
+        complete::<Policy>("name vhost", &[]),
         complete::<TopicPermission>("vhost user userReference", &TOPIC_RULES),
         complete::<OperatorPolicy>("name vhost", &[]),
         complete::<UsageLimit>("name vhost user userReference", &LIMIT_RULES),
@@ -121,15 +121,6 @@ fn complete<K: CustomResourceExt>(immutable: &str, rules: &[Rule]) -> Value {
         }));
     }
     spec["x-kubernetes-validations"] = validations.into();
-    crd
-}
-
-/// Allows a value that the field's released Rust enum lacks.
-fn with_value(mut crd: Value, field: &str, value: &str) -> Value {
-    let spec: &mut Value = &mut crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
-    if let Some(values) = spec["properties"][field]["enum"].as_array_mut() {
-        values.insert(values.partition_point(Value::is_string), value.into());
-    }
     crd
 }
 

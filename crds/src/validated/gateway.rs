@@ -49,6 +49,8 @@ pub struct GatewaySettings {
     pub service: Service,
     pub service_ports: ServicePorts,
     pub pod_template: PodTemplate,
+    /// Gateways that may be evicted at once. Absent: no PodDisruptionBudget.
+    pub max_unavailable: Option<i32>,
 }
 
 pub(super) fn parse(gateway: &Gateway, clients: &ClientSettings) -> Result<GatewaySettings, InvalidCluster> {
@@ -103,6 +105,7 @@ pub(super) fn parse(gateway: &Gateway, clients: &ClientSettings) -> Result<Gatew
         service: gateway.service.clone(),
         service_ports: clients::parse_service(&gateway.service).map_err(under_gateway)?,
         pod_template: gateway.pod_template.clone(),
+        max_unavailable: gateway.disruption_budget.clone().unwrap_or_default().evictions(),
     })
 }
 

@@ -27,11 +27,10 @@ use k8s_openapi::api::core::v1::Affinity;
 use kube::ResourceExt;
 
 use crate::amount::Amount;
-use crate::extended::Sidecars;
 use crate::spec::{
-    Backup, BrokerCluster, ClusterMode, CommonMetadata, ConfigMapKeyRef, Durability, Gateway, GroupMembership,
-    PodMonitor, PodTemplate, Promotion, PullPolicy, ReplicaOf, Replicate, Resources, Restore, Retention, Scheduling,
-    Service, SnapshotSource, UpdateStrategy,
+    Backup, BrokerCluster, ClusterMode, CommonMetadata, ConfigMapKeyRef, DisruptionBudget, Durability, Gateway,
+    GroupMembership, PodMonitor, PodTemplate, Promotion, PullPolicy, ReplicaOf, Replicate, Resources, Restore,
+    Retention, Scheduling, Service, Sidecars, SlowReplicas, SnapshotSource, Tenant, UpdateStrategy,
 };
 
 pub use broker::BrokerOptions;
@@ -125,6 +124,7 @@ pub struct ValidatedCluster {
     pub storage_size: Amount,
     pub storage_class: Option<String>,
     pub retention: Retention,
+    pub replace_volumes: bool,
     /// Bytes; absent: the broker's own default, by the size of its volume.
     pub disk_free_watermark: Option<u64>,
     pub resources: ResourceAmounts,
@@ -135,6 +135,8 @@ pub struct ValidatedCluster {
     pub scheduling: Scheduling,
     /// `scheduling.affinity`, as Kubernetes' type.
     pub affinity: Option<Affinity>,
+    /// Brokers that may be evicted at once. Absent: no PodDisruptionBudget.
+    pub max_unavailable: Option<i32>,
     pub pod_template: PodTemplate,
     pub service: Service,
     pub service_ports: ServicePorts,
@@ -144,6 +146,7 @@ pub struct ValidatedCluster {
     pub clients: ClientSettings,
     pub tokens: TokenSettings,
     pub gateway: Option<GatewaySettings>,
+    pub sidecars: Option<Sidecars>,
     pub management: ManagementSettings,
     pub broker: BrokerOptions,
     /// Somebody else's, with a user's name and password.
@@ -151,10 +154,12 @@ pub struct ValidatedCluster {
     pub definitions: Option<ConfigMapKeyRef>,
     /// Use [`Self::allows_topology_from`] to check a namespace.
     pub topology_namespaces: Vec<String>,
+    pub tenants: Vec<Tenant>,
     pub failover: FailoverTimes,
     /// Absent if lost backups are not replaced automatically.
     pub replace_lost_backups_after: Option<Duration>,
     pub promotion: Promotion,
+    pub slow_replicas: SlowReplicas,
     pub update: UpdateStrategy,
     pub update_windows: UpdateWindows,
     pub pod_monitor: Option<PodMonitor>,
@@ -255,12 +260,14 @@ impl ValidatedCluster {
             storage_size: spec.storage.size.clone(),
             storage_class: spec.storage.storage_class_name.clone(),
             retention: spec.storage.retention.clone(),
+            replace_volumes: spec.storage.replace_volumes,
             disk_free_watermark: amounts::parse_free_watermark(&spec.storage)?,
             memory_budget: amounts::parse_memory_budget(spec.memory.budget.as_ref(), memory_watermark, &resources)?,
             memory_watermark,
             resources,
             affinity: pods::parse_affinity(&spec.scheduling)?,
             scheduling: spec.scheduling.clone(),
+            max_unavailable: None,
             pod_template: spec.pod_template.clone(),
             service: spec.service.clone(),
             service_ports,
@@ -268,6 +275,7 @@ impl ValidatedCluster {
             any_service_ports: clients::parse_any_service(spec.any_service.as_ref(), &spec.clients)?,
             common_metadata: spec.common_metadata.clone(),
             gateway: spec.gateway.as_ref().map(|given| gateway::parse(given, &clients)).transpose()?,
+            sidecars: spec.sidecars.clone(),
             management: management::parse(&spec.management, &clients, service_ports)?,
             clients,
             tokens,
@@ -276,9 +284,11 @@ impl ValidatedCluster {
             users_secret: spec.users.secret_name.clone(),
             definitions: spec.definitions.clone(),
             topology_namespaces: parse_topology_namespaces(&spec.topology.allowed_namespaces)?,
+            tenants: spec.topology.tenants.clone(),
             failover: times::failover(&spec.failover)?,
             replace_lost_backups_after: times::replace_lost_backups_after(&spec.failover)?,
             promotion: spec.failover.promotion,
+            slow_replicas: spec.failover.slow_replicas.unwrap_or(SlowReplicas::Avoid),
             update: spec.update.strategy,
             update_windows: UpdateWindows::parse(&spec.update.windows)?,
             pod_monitor: spec.monitoring.pod_monitor.clone(),
@@ -309,6 +319,7 @@ impl ValidatedCluster {
         if valid.replica_of.is_some() {
             (valid.replicas, valid.min_in_sync, valid.preferred_primary) = (1, 1, None);
         }
+        valid.max_unavailable = max_unavailable(spec.disruption_budget.as_ref(), valid.replicas, valid.min_in_sync);
         Ok(valid.ordered_by(&cluster.metadata))
     }
 
@@ -336,6 +347,11 @@ impl ValidatedCluster {
     pub fn pod_names(&self) -> impl Iterator<Item = String> + '_ {
         (0..self.replicas).map(|ordinal| format!("{}-{ordinal}", self.name))
     }
+}
+
+fn max_unavailable(given: Option<&DisruptionBudget>, replicas: u8, min_in_sync: u8) -> Option<i32> {
+    let Some(budget) = given else { return (replicas > 1).then_some(1) };
+    Some(budget.evictions()?.min(replicas.saturating_sub(min_in_sync).max(1).into()))
 }
 
 fn parse_topology_namespaces(names: &[String]) -> Result<Vec<String>, InvalidCluster> {

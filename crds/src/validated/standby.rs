@@ -15,6 +15,7 @@ const MAX_PATTERN_BYTES: usize = 1024;
 pub struct StandbyAccessSettings {
     pub service_type: ServiceType,
     pub service_annotations: BTreeMap<String, String>,
+    pub node_port: Option<i32>,
     /// `None` admits every source, and an empty list admits none.
     pub sources: Option<Vec<NetworkPolicyPeer>>,
 }
@@ -23,6 +24,7 @@ pub(super) fn parse_access(given: &StandbyAccess) -> Result<StandbyAccessSetting
     Ok(StandbyAccessSettings {
         service_type: given.service_type,
         service_annotations: given.service_annotations.clone(),
+        node_port: given.node_port,
         sources: sources::peers("spec.standbyAccess.standbysFrom", given.standbys_from.as_deref())?,
     })
 }

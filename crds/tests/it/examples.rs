@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use regex::Regex;
 use serde::Deserialize;
 use serde_json::Value;
-use understudy_crds::{BrokerCluster, ValidatedCluster, extended};
+use understudy_crds::{BrokerCluster, ValidatedCluster};
+
+use crate::schema::cluster_definition;
 
 /// Fields that exclude one that the production example has, that the operator sets, or that suit only a cluster made
 /// from another one.
@@ -44,7 +46,7 @@ pub(crate) fn documents(text: &str) -> Vec<Value> {
 }
 
 fn spec_schema() -> Value {
-    let crd = extended::definition();
+    let crd = cluster_definition();
     crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"].clone()
 }
 

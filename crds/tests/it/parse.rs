@@ -49,6 +49,7 @@ fn an_empty_spec_is_a_cluster_of_three() {
                 when_deleted: Retain,
                 when_scaled: Retain,
             },
+            replace_volumes: false,
             disk_free_watermark: None,
             resources: ResourceAmounts {
                 requests: {
@@ -79,6 +80,9 @@ fn an_empty_spec_is_a_cluster_of_three() {
                 priority_class_name: None,
             },
             affinity: None,
+            max_unavailable: Some(
+                1,
+            ),
             pod_template: PodTemplate {
                 metadata: Metadata {
                     labels: {},
@@ -95,6 +99,8 @@ fn an_empty_spec_is_a_cluster_of_three() {
                 load_balancer_source_ranges: [],
                 amqp_port: None,
                 amqps_port: None,
+                amqp_node_port: None,
+                amqps_node_port: None,
                 ip_family_policy: None,
                 ip_families: [],
             },
@@ -111,6 +117,8 @@ fn an_empty_spec_is_a_cluster_of_three() {
                 load_balancer_source_ranges: [],
                 amqp_port: None,
                 amqps_port: None,
+                amqp_node_port: None,
+                amqps_node_port: None,
                 ip_family_policy: None,
                 ip_families: [],
             },
@@ -140,6 +148,7 @@ fn an_empty_spec_is_a_cluster_of_three() {
                 oidc: None,
             },
             gateway: None,
+            sidecars: None,
             management: ManagementSettings {
                 plaintext: true,
                 tls: false,
@@ -163,6 +172,7 @@ fn an_empty_spec_is_a_cluster_of_three() {
             users_secret: None,
             definitions: None,
             topology_namespaces: [],
+            tenants: [],
             failover: FailoverTimes {
                 lease_duration: 10s,
                 backup_timeout: 2s,
@@ -170,6 +180,7 @@ fn an_empty_spec_is_a_cluster_of_three() {
             },
             replace_lost_backups_after: None,
             promotion: Automatic,
+            slow_replicas: Avoid,
             update: Automatic,
             update_windows: UpdateWindows(
                 [],

@@ -5,7 +5,9 @@ use std::fmt::Write as _;
 
 use expect_test::expect_file;
 use serde_json::Value;
-use understudy_crds::{extended, group};
+use understudy_crds::group;
+
+use crate::schema::cluster_definition;
 
 const HEAD: &str = "<!-- Generated from crds/src by `make generate`; do not edit. -->
 
@@ -52,7 +54,7 @@ the same rules with at most 36 characters. See [Groups on Kubernetes](groups-kub
 
 #[test]
 fn the_reference_is_current() {
-    let (cluster, mut group) = (extended::definition(), group::definition());
+    let (cluster, mut group) = (cluster_definition(), group::definition());
     let cluster = &cluster["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     let group = &mut group["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     // The template's description says how it differs from the spec of a BrokerCluster.

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use understudy_crds::extended::{self, Extended};
 use understudy_crds::group::{self, ValidatedGroup};
 use understudy_crds::{BrokerCluster, BrokerGroup, ValidatedCluster, topology};
 
 use crate::examples::{check, documents};
+use crate::schema::cluster_definition;
 
 const RELEASE_0_3_0: &str = include_str!("released/0.3.0.yaml");
 /// These values are read, but not written again.
@@ -18,7 +18,7 @@ const OMITTED_DEFAULTS: [(&str, &str); 2] =
 
 #[test]
 fn the_resources_of_0_3_0_pass_the_schema() {
-    let crds = [topology::definitions(), vec![extended::definition(), group::definition()]].concat();
+    let crds = [topology::definitions(), vec![cluster_definition(), group::definition()]].concat();
     let (mut wrong, mut with_status) = (Vec::new(), BTreeSet::new());
     for object in documents(RELEASE_0_3_0) {
         let crd = crds.iter().find(|crd| crd["spec"]["names"]["kind"] == object["kind"]).unwrap();
@@ -46,7 +46,7 @@ fn the_resources_of_0_3_0_decode_whole_and_are_valid() {
             "Queue" => round_trip::<topology::Queue>(&object),
             "Exchange" => round_trip::<topology::Exchange>(&object),
             "Binding" => round_trip::<topology::Binding>(&object),
-            "Policy" => policy(&object),
+            "Policy" => round_trip::<topology::Policy>(&object),
             "TopicPermission" => round_trip::<topology::TopicPermission>(&object),
             "OperatorPolicy" => round_trip::<topology::OperatorPolicy>(&object),
             "UsageLimit" => round_trip::<topology::UsageLimit>(&object),
@@ -75,24 +75,15 @@ fn round_trip<K: DeserializeOwned + Serialize>(object: &Value) -> Value {
 }
 
 fn cluster(object: &Value) -> Value {
-    let cluster: Extended<BrokerCluster> = serde_json::from_value(object.clone()).unwrap();
+    let cluster: BrokerCluster = serde_json::from_value(object.clone()).unwrap();
     assert_eq!(ValidatedCluster::parse(&cluster).unwrap().mistakes, []);
     json!(cluster)
 }
 
 fn group(object: &Value) -> Value {
-    let group: Extended<BrokerGroup> = serde_json::from_value(object.clone()).unwrap();
+    let group: BrokerGroup = serde_json::from_value(object.clone()).unwrap();
     ValidatedGroup::parse(&group).unwrap();
-    json!(group.base)
-}
-
-/// The operator reads `applyTo: streams` apart from the type.
-fn policy(object: &Value) -> Value {
-    let mut rest: Value = object.clone();
-    let apply_to: Value = rest["spec"].as_object_mut().unwrap().remove("applyTo").unwrap();
-    let mut again: Value = round_trip::<topology::Policy>(&rest);
-    again["spec"]["applyTo"] = apply_to;
-    again
+    json!(group)
 }
 
 /// The paths at which `again` lacks a value of `given`. False and empty values may be omitted.

@@ -2,14 +2,16 @@
 //! regenerates it.
 
 use expect_test::expect_file;
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt;
-use understudy_crds::{BrokerCluster, extended};
+use understudy_crds::BrokerCluster;
+
+pub(crate) fn cluster_definition() -> serde_json::Value {
+    serde_json::json!(BrokerCluster::crd())
+}
 
 /// The derived CRD, in the form in which the API server stores it.
 fn published() -> serde_yaml::Value {
-    let crd: CustomResourceDefinition = serde_json::from_value(extended::definition()).unwrap();
-    let mut crd = serde_yaml::to_value(crd).unwrap();
+    let mut crd = serde_yaml::to_value(BrokerCluster::crd()).unwrap();
     remove_false_nullable(&mut crd);
     crd
 }
@@ -48,7 +50,7 @@ fn the_committed_schema_is_current() {
 /// Client-side `kubectl apply` copies the object into an annotation, and annotations are limited to 256 KiB.
 #[test]
 fn the_crd_fits_in_an_annotation() {
-    let bytes = serde_json::to_vec(&extended::definition()).unwrap().len();
+    let bytes = serde_json::to_vec(&cluster_definition()).unwrap().len();
     assert!(bytes < 256 << 10, "{bytes} bytes");
 }
 
@@ -71,7 +73,7 @@ fn every_integer_of_the_spec_has_its_bounds() {
             }
         }
     }
-    let crd = extended::definition();
+    let crd = cluster_definition();
     let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     let mut found = 0;
     walk("spec", &schema["properties"]["spec"], &mut found);
@@ -91,7 +93,7 @@ fn no_list_item_of_a_spec_has_a_default() {
         schema.get("items").into_iter().for_each(|items| walk(&format!("{path}[]"), items, found));
     }
     let mut crds = understudy_crds::topology::definitions();
-    crds.extend([extended::definition(), understudy_crds::group::definition()]);
+    crds.extend([cluster_definition(), understudy_crds::group::definition()]);
     let mut found = Vec::new();
     for crd in crds {
         let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
@@ -118,7 +120,7 @@ fn every_field_has_a_type_and_a_description() {
             }
         }
     }
-    let crd = extended::definition();
+    let crd = cluster_definition();
     let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     assert!(schema["properties"]["spec"]["properties"]["replicas"]["default"] == 3, "{schema}");
     walk("", schema);

@@ -66,6 +66,26 @@ async fn a_namespace_that_denies_ingress_is_opened_only_to_the_namespaces_in_the
 }
 
 #[tokio::test]
+async fn an_invalid_spec_shuts_out_removed_namespaces_and_an_unreadable_one_shuts_out_none() {
+    let api = FakeApi::default();
+    let operator = operator(&api);
+    add_policy(&api, &json!({}), "Ingress");
+    let spec = |replicas: Value, sidecars: &[&str], tenants: &[&str]| {
+        let tenants = Vec::from_iter(tenants.iter().map(|it| json!({"namespace": it, "vhosts": ["a"]})));
+        json!({"replicas": replicas, "sidecars": {"namespaces": sidecars}, "topology": {"tenants": tenants}})
+    };
+    for (spec, is_valid, expected) in [
+        (spec(json!(3), &["web", "jobs"], &["team", "ops"]), true, "jobs ops team web"),
+        (spec(json!(0), &["web"], &["team"]), false, "team web"),
+        (spec(json!("many"), &[], &[]), false, "team web"),
+    ] {
+        let cluster = serde_json::from_value(object("u-1", json!({}), spec)).unwrap();
+        assert_eq!(steps(&cluster, &operator).await.is_ok(), is_valid);
+        assert_eq!(admitted(&api, "orders", 5672), expected);
+    }
+}
+
+#[tokio::test]
 async fn only_an_ingress_policy_that_can_select_the_pods_counts() {
     let labels = |key: &str, value: &str| json!({"matchLabels": {key: value}});
     let without = |key: &str| json!({"matchExpressions": [{"key": key, "operator": "DoesNotExist"}]});
@@ -171,8 +191,8 @@ async fn the_supervisor_is_told_what_to_report() {
     ] {
         let cluster = serde_json::from_value(object("u-1", json!({DEFAULTS: version}), json!({}))).unwrap();
         steps(&cluster, &operator).await.unwrap();
-        let told = operator.supervisors.directives(&key);
-        assert_eq!([told.defaults_warning, told.network_warning, told.users_warning].map(|it| Some(it?.0)), expected);
+        let told = operator.supervisors.assigned(&key).unwrap().warnings;
+        assert_eq!([told.defaults, told.network, told.users].map(|it| Some(it?.0)), expected);
         let lineage = operator.supervisors.assigned(&key).unwrap().applied.workload.lineage;
         assert_eq!(lineage.defaults.as_str(), version);
         operator.supervisors.note_users(&key, Some(("UsersSuspended", String::new())));

@@ -4,7 +4,7 @@
 //!
 //! A supervisor starts as soon as the spec has been valid once and certificates exist, even if other objects failed.
 //! If the spec becomes invalid, the supervisor keeps the last valid one and follows the current annotations. Failures
-//! reach the status as a [`Problem`](crate::status::Problem).
+//! reach the status as a [`Problem`](crate::model::assignment::Problem).
 
 mod reports;
 mod sidecars;
@@ -20,12 +20,12 @@ use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
 use kube::runtime::reflector::Store;
 use kube::{Client, Resource, ResourceExt};
-use understudy_crds::Timestamp;
+use understudy_crds::{BrokerCluster, Timestamp};
 
 use crate::clients::Clients;
 use crate::config::Config;
 use crate::model::assignment::{Assignment, ClusterKey};
-use crate::model::stored::{StoredCluster, in_effect};
+use crate::model::stored::in_effect;
 use crate::reconcile::build::VerifiedCredentials;
 use crate::reconcile::failures::{Complaints, Failures, RESYNC_AFTER, ReconcileError};
 use crate::reconcile::validate::{Defaults, go_on, validate};
@@ -44,7 +44,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 /// A cluster that this build cannot decode does not prevent the others from being listed.
-type Stored = DeserializeGuard<StoredCluster>;
+type Stored = DeserializeGuard<BrokerCluster>;
 
 struct Context {
     client: Client,
@@ -173,26 +173,29 @@ async fn steps(cluster: &Stored, context: &Context) -> Result<Action, Failures> 
             let Some(last) = last_assigned(object, context) else { return Err(invalid.into()) };
             errors.push(invalid);
             status = status.or(last.status);
-            go_on(last.target, object)
+            let mut target = go_on(last.target, object);
+            // A namespace that was removed loses its access although the rest of the spec is refused.
+            if let Ok(BrokerCluster { spec, .. }) = &cluster.0 {
+                target.cluster.tenants.clone_from(&spec.topology.tenants);
+                target.cluster.sidecars.clone_from(&spec.sidecars);
+            }
+            target
         }
     };
     errors.extend(target.cluster.mistakes.iter().cloned().map(ReconcileError::from));
     let limits = || context.supervisors.scale_limits(&target.cluster);
     let has_epoch = status.as_ref().is_some_and(|status| status.epoch.is_some());
     let sets_min_in_sync: bool = cluster.0.as_ref().is_ok_and(|cluster| cluster.spec.min_in_sync.is_some());
-    let additions = cluster.0.as_ref().ok().map(|cluster| &cluster.additions);
     let group = ownership::controller(object).filter(|owner| owner.kind == "BrokerGroup");
     let cluster_version: Option<i64> = status.as_ref().and_then(|status| status.cluster_version);
-    let origin = Origin { additions, group, has_epoch, cluster_version, is_valid, sets_min_in_sync };
+    let origin = Origin { group, has_epoch, cluster_version, is_valid, sets_min_in_sync };
     let reconciled = reconcile_objects(&context.client, target.clone(), origin, &context.verified, limits);
     let reconciled = tokio::time::timeout(context.deadline, reconciled).await;
     match reconciled.unwrap_or(Err(ReconcileError::TimedOut(context.deadline))) {
-        Ok(Reconciled { target, applied, directives, failed, again_after }) => {
+        Ok(Reconciled { assignment, failed, again_after }) => {
             errors.extend(failed);
             let failures = Failures::of(errors, again_after);
-            context
-                .supervisors
-                .assign_with(Assignment { target, applied, problem: failures.problem(), status }, directives);
+            context.supervisors.assign(Assignment { problem: failures.problem(), status, ..assignment });
             match failures.is_empty() {
                 true => Ok(Action::requeue(again_after)),
                 false => Err(failures),

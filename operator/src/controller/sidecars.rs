@@ -8,9 +8,8 @@ use kube::api::{Api, DeleteParams, PartialObjectMeta, Preconditions};
 use kube::runtime::reflector::{self, ObjectRef};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Client, ResourceExt};
-use understudy_crds::extended::Additions;
+use understudy_crds::{BrokerCluster, BrokerGroup, Sidecars};
 
-use crate::model::stored::{StoredCluster, StoredGroup};
 use crate::reconcile::sidecars::{SETTINGS_LABEL, target};
 use crate::reconcile::triggers;
 use crate::topology::ClusterStore;
@@ -44,17 +43,17 @@ async fn delete_if_unused(
 ) -> kube::Result<()> {
     let owner = target(&secret.name_any()).filter(|(home, _)| watched.is_none_or(|watched| watched == home));
     let Some(((home, name), namespace)) = owner.zip(secret.namespace()) else { return Ok(()) };
-    let lists_it = |given: &Additions| given.sidecars.as_ref().is_some_and(|it| it.namespaces.contains(&namespace));
+    let lists_it = |given: &Option<Sidecars>| given.as_ref().is_some_and(|it| it.namespaces.contains(&namespace));
     let cached = clusters.get(&ObjectRef::new(&name).within(&home));
-    if cached.iter().flat_map(|it| &it.0).any(|it| lists_it(&it.additions))
-        || Api::<StoredGroup>::namespaced(client.clone(), &home)
+    if cached.iter().flat_map(|it| &it.0).any(|it| lists_it(&it.spec.sidecars))
+        || Api::<BrokerGroup>::namespaced(client.clone(), &home)
             .get_opt(&name)
             .await?
-            .is_some_and(|it| lists_it(&it.additions))
-        || Api::<StoredCluster>::namespaced(client.clone(), &home)
+            .is_some_and(|it| lists_it(&it.spec.sidecars))
+        || Api::<BrokerCluster>::namespaced(client.clone(), &home)
             .get_opt(&name)
             .await?
-            .is_some_and(|it| lists_it(&it.additions))
+            .is_some_and(|it| lists_it(&it.spec.sidecars))
     {
         return Ok(());
     }

@@ -56,7 +56,7 @@ pub(super) async fn assign(cluster: Arc<Stored>, context: Arc<Context>) -> Resul
     if let Some(tls) = read_certificate(&context, &target).await? {
         let (certificates_end, workload) = (BTreeMap::new(), Workload::default());
         let applied = Applied { tls, certificates_end, workload, slice_version: None };
-        context.supervisors.assign(Assignment { target, applied, problem: None, status: None });
+        context.supervisors.assign(Assignment::new(target, applied));
     }
     Ok(Action::requeue(RESYNC_AFTER))
 }

@@ -206,7 +206,7 @@ async fn an_undecodable_cluster_does_not_hide_other_clusters() {
             .unwrap();
         let [unreadable, read] = list.items.as_slice() else { panic!("{list:?}") };
         assert_eq!((unreadable.meta().uid.as_deref(), unreadable.0.is_err()), (Some("u-0"), true));
-        assert_eq!(read.0.as_ref().unwrap(), &serde_json::from_value::<StoredCluster>(good.clone()).unwrap());
+        assert_eq!(read.0.as_ref().unwrap(), &serde_json::from_value::<BrokerCluster>(good.clone()).unwrap());
     }
 }
 
@@ -254,6 +254,30 @@ async fn an_invalid_spec_falls_back_to_the_last_valid_one_with_current_annotatio
         assert!(problem.reason == "InvalidSpec" && problem.message.contains(why), "{problem:?}");
         assert!(api.get(BUDGET).is_some(), "what is lost is made again");
         assert_ne!(retry(stored, &failures, operator), Action::await_change(), "certificates run out");
+    }
+}
+
+#[tokio::test]
+async fn an_invalid_spec_directs_nothing_irreversible_and_restarts_no_pod() {
+    let oidc = json!({"issuer": "https://id.example", "audience": "shop", "adminGroups": ["ops"]});
+    let valid = json!({
+        "replicaOf": {"addresses": ["a:1"], "tlsSecretName": "source", "promote": "Emergency"},
+        "storage": {"replaceVolumes": true}, "clients": {"tokens": {"oidc": oidc}},
+    });
+    let ([unreadable, _], mut invalid) = (unreadable(), valid.clone());
+    (invalid["replicas"], invalid["clients"]["tokens"]["oidc"]["adminGroups"]) = (json!(0), json!(["others"]));
+    for wrong in [unreadable, invalid] {
+        let api = api();
+        let data = json!({"ca.crt": "eA==", "tls.crt": "eA==", "tls.key": "eA=="});
+        api.put("/api/v1/namespaces/shop/secrets/source", json!({"metadata": {"name": "source"}, "data": data}));
+        let operator = operator(&api);
+        let directed = || assigned(&operator).map(|it| (it.promote.is_some(), it.volumes.may_replace));
+        steps(&cluster("u-1", json!({}), valid.clone()), &operator).await.unwrap();
+        assert_eq!(directed(), Some((true, true)));
+        let before: Value = api.get(SET).unwrap();
+        assert_eq!(reason(steps(&cluster("u-1", json!({}), wrong), &operator).await), Some("InvalidSpec"));
+        assert_eq!(directed(), Some((false, false)));
+        assert_eq!(api.get(SET).unwrap()["spec"], before["spec"]);
     }
 }
 

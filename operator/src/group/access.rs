@@ -7,13 +7,12 @@ use understudy_crds::BrokerCluster;
 
 use crate::model::assignment::ClusterKey;
 use crate::model::node::Nodes;
-use crate::model::stored::StoredCluster;
 use crate::topology::{ClusterStore, Clusters, Request, Response};
 
 /// Tests replace it.
 pub(super) trait ClusterAccess: Send + Sync {
     /// The BrokerClusters of a namespace that `is_relevant` selects.
-    fn list(&self, namespace: &str, is_relevant: &dyn Fn(&BrokerCluster) -> bool) -> Vec<StoredCluster>;
+    fn list(&self, namespace: &str, is_relevant: &dyn Fn(&BrokerCluster) -> bool) -> Vec<BrokerCluster>;
 
     fn nodes(&self) -> Nodes;
 
@@ -42,7 +41,7 @@ impl LiveClusters {
 }
 
 impl ClusterAccess for LiveClusters {
-    fn list(&self, namespace: &str, is_relevant: &dyn Fn(&BrokerCluster) -> bool) -> Vec<StoredCluster> {
+    fn list(&self, namespace: &str, is_relevant: &dyn Fn(&BrokerCluster) -> bool) -> Vec<BrokerCluster> {
         let stored = self.store.state();
         let decoded = stored.iter().filter_map(|stored| stored.0.as_ref().ok());
         decoded.filter(|it| it.namespace().as_deref() == Some(namespace) && is_relevant(it)).cloned().collect()

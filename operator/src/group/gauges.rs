@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use kube::ResourceExt;
 use kube::runtime::reflector::Store;
-use understudy_crds::ConditionStatus;
+use understudy_crds::{BrokerGroup, ConditionStatus};
 
 use super::Stored;
 use crate::metrics::{GROUP_CONDITION, Sample, Series, last_backup};
-use crate::model::stored::StoredGroup;
 
 /// Shorter than usual scrape intervals.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -22,7 +21,7 @@ pub(super) async fn export(groups: Store<Stored>) {
     }
 }
 
-fn samples(group: &StoredGroup) -> Vec<Sample> {
+fn samples(group: &BrokerGroup) -> Vec<Sample> {
     let Some(status) = &group.status else { return Vec::new() };
     let (namespace, name) = (group.namespace().unwrap_or_default(), group.name_any());
     let conditions = status.conditions.iter().map(|condition| {

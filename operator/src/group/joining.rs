@@ -4,9 +4,10 @@
 //! these settings. The operator changes none of them, because that could lock out the cluster's existing clients.
 
 use kube::ResourceExt;
-use understudy_crds::extended::{Additions, Extended};
 use understudy_crds::group::ValidatedGroup;
-use understudy_crds::{BrokerCluster, ClientCertificates, ClusterName, SaslMechanism, ValidatedCluster};
+use understudy_crds::{
+    BrokerCluster, ClientCertificates, ClusterName, OidcTokens, SaslMechanism, TokenSettings, ValidatedCluster,
+};
 
 use crate::model::assignment::Problem;
 use crate::model::names::{Names, client_tls_secret};
@@ -17,10 +18,10 @@ pub(super) fn missing(name: &ClusterName) -> Problem {
 }
 
 /// Checks everything but the initial user.
-pub(super) fn check(group: &Extended<ValidatedGroup>, cluster: &Extended<BrokerCluster>) -> Result<(), Problem> {
+pub(super) fn check(group: &ValidatedGroup, cluster: &BrokerCluster) -> Result<(), Problem> {
     let name = cluster.name_any();
     let conflict = match ValidatedCluster::parse(cluster) {
-        Ok(parsed) => conflict(&group.shared, &parsed).or_else(|| role_conflict(&group.additions, &cluster.additions)),
+        Ok(parsed) => conflict(&group.shared, &parsed).or_else(|| role_conflict(&group.shared, &parsed)),
         Err(error) => Some(format!("its spec is invalid: {error}")),
     };
     let why = match (conflict, cluster.status.as_ref().and_then(|status| status.cluster_version)) {
@@ -62,8 +63,16 @@ pub(super) fn check_user(
     Err(Problem { reason, message })
 }
 
-fn role_conflict(shared: &Additions, cluster: &Additions) -> Option<String> {
-    (cluster.clients.tokens != shared.clients.tokens).then(|| {
+/// The settings that decide whether a token is accepted, without those that [`role_conflict`] names.
+fn issuers(cluster: &ValidatedCluster) -> TokenSettings {
+    let without_roles =
+        |oidc| OidcTokens { groups_claim: None, admin_groups: Vec::new(), roles: Vec::new(), console: None, ..oidc };
+    TokenSettings { oidc: cluster.tokens.oidc.clone().map(without_roles), ..cluster.tokens.clone() }
+}
+
+/// Call it only if the issuers are the same.
+fn role_conflict(shared: &ValidatedCluster, cluster: &ValidatedCluster) -> Option<String> {
+    (cluster.tokens != shared.tokens).then(|| {
         "it gives tokens other roles than the group's sets; give spec.template.clients.tokens.oidc and the cluster the \
          same groupsClaim, adminGroups, roles and console"
             .to_owned()
@@ -81,7 +90,7 @@ fn conflict(shared: &ValidatedCluster, cluster: &ValidatedCluster) -> Option<Str
     if !clients.sasl_mechanisms.is_empty() && !clients.sasl_mechanisms.contains(&SaslMechanism::Plain) {
         return Some("gateways log in with PLAIN; add it to the cluster's spec.clients.saslMechanisms".into());
     }
-    if cluster.tokens != shared.tokens {
+    if issuers(cluster) != issuers(shared) {
         let remedy = "give spec.template.clients.tokens and the cluster the same issuers and explicit audiences";
         return Some(format!("it accepts other tokens than the group's sets; {remedy}"));
     }

@@ -18,7 +18,6 @@ use understudy_crds::{BrokerCluster, BrokerGroupStatus, ClusterName, Condition};
 use understudy_group::{self as map, GroupSpec, GroupStatus, Rule, SetSpec};
 
 use crate::model::names::{FORMING_ANNOTATION, GROUP_PORT, Names};
-use crate::model::stored::StoredCluster;
 
 /// What is known about a group at the start of a pass.
 pub(super) struct Observed<'a> {
@@ -27,7 +26,7 @@ pub(super) struct Observed<'a> {
     /// `None` if the spec is invalid.
     pub(super) spec: Option<&'a ValidatedGroup>,
     pub(super) status: &'a BrokerGroupStatus,
-    pub(super) clusters: &'a [StoredCluster],
+    pub(super) clusters: &'a [BrokerCluster],
     /// `None` if the first set did not answer.
     pub(super) map: Option<&'a GroupStatus>,
 }
@@ -41,7 +40,7 @@ pub(super) struct Member<'a> {
     /// The spec asks for it.
     pub(super) is_wanted: bool,
     /// The BrokerCluster of this name, which may not have joined.
-    pub(super) cluster: Option<&'a StoredCluster>,
+    pub(super) cluster: Option<&'a BrokerCluster>,
     /// The BrokerCluster names this group.
     pub(super) is_admitted: bool,
     /// A virtual host is moving from or to this set.
@@ -150,7 +149,7 @@ pub(super) fn is_forming(members: &[Member<'_>]) -> bool {
 /// Whether a restore of the whole group applies to the member. A set that is added or lost later must not return to the
 /// time of that backup.
 pub(super) fn is_initial(member: &Member<'_>, members: &[Member<'_>]) -> bool {
-    let has_restore = |cluster: &StoredCluster| cluster.spec.restore.is_some();
+    let has_restore = |cluster: &BrokerCluster| cluster.spec.restore.is_some();
     match (member.cluster, members.first().and_then(|first| first.cluster)) {
         (Some(own), _) => has_restore(own),
         (None, Some(first)) => has_restore(first) && first.annotations().contains_key(FORMING_ANNOTATION),

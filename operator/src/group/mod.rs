@@ -27,11 +27,11 @@ use kube::core::DeserializeGuard;
 use kube::runtime::controller::{self, Action};
 use kube::{Client, Resource, ResourceExt};
 use tokio::time::{sleep, timeout};
+use understudy_crds::BrokerGroup;
 use understudy_lease::api_error_text;
 
 pub(crate) use self::access::LiveClusters;
 use self::pass::Context;
-use crate::model::stored::StoredGroup;
 use crate::reconcile::triggers;
 use crate::reconcile::validate::Defaults;
 
@@ -43,7 +43,7 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A group that cannot be decoded does not prevent the others from being listed.
-type Stored = DeserializeGuard<StoredGroup>;
+type Stored = DeserializeGuard<BrokerGroup>;
 
 /// Runs until it is dropped.
 pub(crate) async fn run(client: Client, namespace: Option<&str>, defaults: Defaults, clusters: LiveClusters) {

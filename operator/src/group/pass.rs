@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use k8s_openapi::jiff;
 use kube::{Client, ResourceExt};
-use understudy_crds::extended::Extended;
 use understudy_crds::group::ValidatedGroup;
-use understudy_crds::{BrokerGroup, BrokerGroupStatus, ClientTls, ClusterName, ValidatedCluster};
+use understudy_crds::{BrokerCluster, BrokerGroup, BrokerGroupStatus, ClientTls, ClusterName, ValidatedCluster};
 use understudy_group::GroupSpec;
 
 use super::access::ClusterAccess;
@@ -20,7 +19,6 @@ use super::spreading::{self, Spreading};
 use super::{joining, status};
 use crate::model::assignment::{Problem, Target};
 use crate::model::backups::{BACKED_UP, Backups};
-use crate::model::stored::{StoredCluster, StoredGroup};
 use crate::reconcile::build::group::template_hash;
 use crate::reconcile::defaults::GroupHistory;
 use crate::reconcile::failures::GIVEN_AFTER;
@@ -68,8 +66,8 @@ impl Context {
 }
 
 /// The group, with `clients.tls` if its defaults give it that.
-async fn in_effect(cx: &Context, stored: &StoredGroup, clusters: &[StoredCluster]) -> kube::Result<BrokerGroup> {
-    let (name, mut group) = (stored.name_any(), stored.base.clone());
+async fn in_effect(cx: &Context, stored: &BrokerGroup, clusters: &[BrokerCluster]) -> kube::Result<BrokerGroup> {
+    let (name, mut group) = (stored.name_any(), stored.clone());
     let is_joined = |set: &str| !ValidatedGroup::creates(&name, set);
     let began_joined: bool = stored.status.iter().filter_map(|status| status.catalog.as_deref()).any(is_joined);
     let given = ValidatedGroup::parse(&group).ok().filter(|it| it.shared.clients.tls.is_none() && !began_joined);
@@ -86,7 +84,7 @@ async fn in_effect(cx: &Context, stored: &StoredGroup, clusters: &[StoredCluster
 }
 
 /// Returns the time until the next pass. Fails only if the status cannot be written, or the spec in effect is unknown.
-pub(super) async fn run(cx: &Context, group: &StoredGroup, now: jiff::Timestamp) -> kube::Result<Duration> {
+pub(super) async fn run(cx: &Context, group: &BrokerGroup, now: jiff::Timestamp) -> kube::Result<Duration> {
     let (name, namespace) = (group.name_any(), group.namespace().unwrap_or_default());
     let before = group.status.clone().unwrap_or_default();
     let mut next = BrokerGroupStatus { observed_generation: group.metadata.generation, ..before.clone() };
@@ -98,31 +96,24 @@ pub(super) async fn run(cx: &Context, group: &StoredGroup, now: jiff::Timestamp)
     let spec =
         ValidatedGroup::parse(&in_effect(cx, group, &clusters).await?).map_err(|error| invalid(error.to_string()));
     let Some(catalog) = before.catalog.as_deref().and_then(|catalog| ClusterName::parse(catalog).ok()) else {
-        let problem =
-            match spec.and_then(|spec| choose_first_set(&Extended::new(spec, group.additions.clone()), &clusters)) {
-                Ok(catalog) => {
-                    next.catalog = Some(catalog.to_string());
-                    Problem { reason: "SetsPending", message: format!("waiting for the first set {catalog}") }
-                }
-                Err(problem) => problem,
-            };
+        let problem = match spec.and_then(|spec| choose_first_set(&spec, &clusters)) {
+            Ok(catalog) => {
+                next.catalog = Some(catalog.to_string());
+                Problem { reason: "SetsPending", message: format!("waiting for the first set {catalog}") }
+            }
+            Err(problem) => problem,
+        };
         status::set_conditions(&mut next, &[problem], &Spreading::Unknown, &[], now);
         return status::write(&cx.client, group, next, now).await;
     };
 
-    let spec = spec.map(|spec| Extended::new(spec.with_first_set(catalog.clone()), group.additions.clone()));
+    let spec = spec.map(|spec| spec.with_first_set(catalog.clone()));
     let first_set = FirstSet::new(&*cx.clusters, (namespace, catalog.to_string()), &name);
     let map = first_set.read_map().await;
     let (valid, known) = (spec.as_ref().ok(), map.as_ref().ok());
-    let members = Observed {
-        name: &name,
-        catalog: &catalog,
-        spec: valid.map(|it| &it.base),
-        status: &before,
-        clusters: &clusters,
-        map: known,
-    }
-    .members();
+    let members =
+        Observed { name: &name, catalog: &catalog, spec: valid, status: &before, clusters: &clusters, map: known }
+            .members();
     let mut problems = Vec::from_iter(spec.as_ref().err().cloned());
     let mut spreading = Spreading::Unknown;
     let (mut gateway_problem, mut sidecar_problem) = (None, None);
@@ -175,7 +166,7 @@ pub(super) async fn run(cx: &Context, group: &StoredGroup, now: jiff::Timestamp)
 }
 
 /// The choice is final, so a cluster in `spec.join` is chosen only once it exists and fits.
-fn choose_first_set(spec: &Extended<ValidatedGroup>, clusters: &[StoredCluster]) -> Result<ClusterName, Problem> {
+fn choose_first_set(spec: &ValidatedGroup, clusters: &[BrokerCluster]) -> Result<ClusterName, Problem> {
     // A restore from a Kubernetes backup drops the status, but the sets still name their first set.
     let memberships = clusters.iter().filter_map(|cluster| cluster.spec.group.as_ref());
     let mut recorded = memberships.filter(|group| group.name == spec.shared.name.as_str());
@@ -196,7 +187,7 @@ fn invalid(message: String) -> Problem {
 /// The steps that change something.
 struct Pass<'a, 'p> {
     cx: &'a Context,
-    spec: &'a Extended<ValidatedGroup>,
+    spec: &'a ValidatedGroup,
     catalog: &'a ClusterName,
     members: &'a [Member<'a>],
     now: jiff::Timestamp,
@@ -234,15 +225,7 @@ impl<'a> Pass<'a, '_> {
         let image = cluster.image.clone().unwrap_or_else(|| self.cx.defaults.broker_image.clone());
         let target = Target { cluster, image, pods: 0, definitions: None, operator_namespace: None };
         let joined = Vec::from_iter(self.members.iter().filter(|it| !it.is_owned).filter_map(|it| it.cluster));
-        Box::pin(shared::reconcile(
-            &self.cx.client,
-            &target,
-            &self.spec.additions,
-            first_set.as_ref(),
-            &joined,
-            backed_up,
-        ))
-        .await
+        Box::pin(shared::reconcile(&self.cx.client, &target, first_set.as_ref(), &joined, backed_up)).await
     }
 
     /// Reports settings that have no effect. They block nothing.

@@ -4,7 +4,6 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
-use understudy_crds::extended::Extended;
 use understudy_crds::group::{SetState, ValidatedGroup};
 use understudy_crds::{BrokerCluster, ClusterName, SWITCHOVER_ANNOTATION, WhatToDo};
 
@@ -21,7 +20,7 @@ use crate::reconcile::shared::Shared;
 
 pub(super) struct Sets<'a> {
     client: &'a Client,
-    group: &'a Extended<ValidatedGroup>,
+    group: &'a ValidatedGroup,
     catalog: &'a ClusterName,
     members: &'a [Member<'a>],
 }
@@ -29,7 +28,7 @@ pub(super) struct Sets<'a> {
 impl<'a> Sets<'a> {
     pub(super) fn new(
         client: &'a Client,
-        group: &'a Extended<ValidatedGroup>,
+        group: &'a ValidatedGroup,
         catalog: &'a ClusterName,
         members: &'a [Member<'a>],
     ) -> Self {

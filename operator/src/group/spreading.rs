@@ -17,7 +17,6 @@ use super::members::Member;
 use super::ring::{Placed, next_move};
 use super::status::age;
 use crate::model::node::Nodes;
-use crate::model::stored::StoredCluster;
 
 /// How long a set's readiness and primary must be unchanged before it is switched over. A node that keeps failing
 /// therefore gets no primary.
@@ -63,7 +62,7 @@ pub(super) fn decide<'a>(members: &'a [Member<'a>], nodes: &Nodes, now: jiff::Ti
         let set = sets.get(index)?;
         Some(Spreading::SwitchOver { cluster: set.cluster, pod: set.backups.get(node)? })
     };
-    let is_busy = |cluster: &StoredCluster| {
+    let is_busy = |cluster: &BrokerCluster| {
         has_annotation(cluster, [SWITCHOVER_ANNOTATION, FORCE_PRIMARY_ANNOTATION])
             || primary_changes(cluster).any(|at| age(at, now) < BETWEEN_MOVES)
     };

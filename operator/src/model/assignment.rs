@@ -6,24 +6,71 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
-use understudy_crds::{Amount, BrokerClusterStatus, ValidatedCluster};
+use understudy_crds::{Amount, BrokerClusterStatus, Promote, ValidatedCluster};
 
 use super::backups::Backups;
 use super::lineage::Lineage;
 use super::names::Names;
 
 /// Namespace and name of a BrokerCluster.
-pub type ClusterKey = (String, String);
+pub(crate) type ClusterKey = (String, String);
+
+/// The reason and the message of a condition that is false.
+pub(crate) type Warning = (&'static str, String);
 
 /// The desired and applied state of one cluster.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Assignment {
-    pub target: Target,
-    pub applied: Applied,
+pub(crate) struct Assignment {
+    pub(crate) target: Target,
+    pub(crate) applied: Applied,
     /// Set if the latest spec could not be applied in full. Used only for the status.
-    pub problem: Option<Problem>,
+    pub(crate) problem: Option<Problem>,
     /// The status as last read. A new supervisor resumes from it.
-    pub status: Option<BrokerClusterStatus>,
+    pub(crate) status: Option<BrokerClusterStatus>,
+    /// `spec.replicaOf.promote`, while the cluster is a standby and its latest spec is valid.
+    pub(crate) promote: Option<Promote>,
+    pub(crate) volumes: Volumes,
+    /// When the brokers' ServiceAccount was created, in seconds since 1970.
+    pub(crate) account_created: Option<i64>,
+    pub(crate) warnings: Warnings,
+}
+
+impl Assignment {
+    /// An assignment that directs no promotion or volume replacement, and reports nothing.
+    pub(crate) fn new(target: Target, applied: Applied) -> Self {
+        let (volumes, warnings) = (Volumes::default(), Warnings::default());
+        Self { target, applied, problem: None, status: None, promote: None, volumes, account_created: None, warnings }
+    }
+}
+
+/// Findings that only the status shows. Each is set while its condition is false.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Warnings {
+    /// Why a namespace lacks the current settings for sidecars.
+    pub(crate) sidecars: Option<String>,
+    /// The condition `DefaultsCurrent`.
+    pub(crate) defaults: Option<Warning>,
+    /// The condition `NetworkOpen`.
+    pub(crate) network: Option<Warning>,
+    /// The condition `UsersManaged`. It comes from the topology controllers, so a reconciliation leaves it as it is.
+    pub(crate) users: Option<Warning>,
+}
+
+/// How the claims compare with `spec.storage`. The keys are names of pods.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Volumes {
+    /// `spec.storage.replaceVolumes`.
+    pub(crate) may_replace: bool,
+    pub(crate) mismatches: BTreeMap<String, Mismatch>,
+    /// The StorageClass of each claim that has no volume.
+    pub(crate) unbound: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Mismatch {
+    pub(crate) description: String,
+    /// A new claim would match: the StatefulSet has the spec's template, and the claim is older than that.
+    pub(crate) is_replaceable: bool,
 }
 
 /// A validated spec with all defaults resolved.

@@ -2,9 +2,8 @@
 
 pub(crate) mod assignment;
 pub(crate) mod backups;
-pub(crate) mod directives;
 pub(crate) mod lineage;
-pub mod names;
+pub(crate) mod names;
 pub(crate) mod node;
 pub(crate) mod observed;
 pub(crate) mod pod;

@@ -1,13 +1,9 @@
-//! The custom resources as the API server stores them.
+//! How the spec that the operator acts on differs from the stored one.
 
 use kube::ResourceExt;
-use understudy_crds::extended::Extended;
-use understudy_crds::{BrokerCluster, BrokerGroup};
+use understudy_crds::BrokerCluster;
 
 use super::names::TEMPLATE_REPLICAS_ANNOTATION;
-
-pub(crate) type StoredCluster = Extended<BrokerCluster>;
-pub(crate) type StoredGroup = Extended<BrokerGroup>;
 
 /// Records that the operator has promoted the standby. The value is the cluster's UID, so that a copy of the manifest is a
 /// standby again.
@@ -17,12 +13,12 @@ pub(crate) const PROMOTED_ANNOTATION: &str = "understudy.dev/promoted";
 ///
 /// `spec.replicaOf` is ignored once the cluster is promoted, so a GitOps tool may keep applying it. A set that someone scales
 /// down keeps its replicas, because their claims could be deleted before its group reverts the change.
-pub(crate) fn in_effect(stored: &StoredCluster) -> BrokerCluster {
-    let mut cluster: BrokerCluster = stored.base.clone();
+pub(crate) fn in_effect(stored: &BrokerCluster) -> BrokerCluster {
+    let mut cluster: BrokerCluster = stored.clone();
     let uid: Option<String> = cluster.uid();
     let has_served: bool = cluster.status.as_ref().is_some_and(|status| status.uid == uid && status.epoch.is_some());
     let is_marked: bool = uid.is_some() && cluster.annotations().get(PROMOTED_ANNOTATION) == uid.as_ref();
-    if is_marked || (has_served && stored.additions.replica_of.promote.is_some()) {
+    if is_marked || (has_served && stored.spec.replica_of.as_ref().is_some_and(|it| it.promote.is_some())) {
         cluster.spec.replica_of = None;
     }
     if let Some(replicas) = replicas_of_template(&cluster) {

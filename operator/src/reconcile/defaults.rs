@@ -4,12 +4,13 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 use kube::ResourceExt;
 use serde_json::json;
 use understudy_crds::group::ValidatedGroup;
-use understudy_crds::{ClientTls, DEFAULTS_ANNOTATION, DefaultsVersion, METRICS_KEY_LABEL, ValidatedCluster};
+use understudy_crds::{
+    BrokerCluster, ClientTls, DEFAULTS_ANNOTATION, DefaultsVersion, METRICS_KEY_LABEL, ValidatedCluster,
+};
 
 use super::covers::hash;
 use super::dereference::Observed;
 use crate::model::names::Names;
-use crate::model::stored::StoredCluster;
 
 /// Gives a cluster without `clients.tls` the operator's certificate, so that gateways and sidecars encrypt the passwords.
 pub(super) fn offer_tls(cluster: &mut ValidatedCluster, defaults: DefaultsVersion) {
@@ -30,8 +31,8 @@ pub(crate) struct GroupHistory {
 
 impl GroupHistory {
     /// As the sets that the group has `created` show it, which saves reading its Secrets. `None` if there are none.
-    pub(crate) fn of_sets(group: &ValidatedCluster, created: &[&StoredCluster]) -> Option<Self> {
-        let recorded = |set: &&StoredCluster| DefaultsVersion::parse(set.annotations().get(DEFAULTS_ANNOTATION)?);
+    pub(crate) fn of_sets(group: &ValidatedCluster, created: &[&BrokerCluster]) -> Option<Self> {
+        let recorded = |set: &&BrokerCluster| DefaultsVersion::parse(set.annotations().get(DEFAULTS_ANNOTATION)?);
         let recorded: DefaultsVersion = created.iter().map(recorded).max()?.unwrap_or_default();
         let issued: Option<String> = Some(Names::of(&group.name).client_tls_secret());
         Some(Self {

@@ -11,17 +11,15 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::api::{Api, ListParams};
 use kube::core::{Selector, SelectorExt};
 use kube::{Client, ResourceExt};
-use understudy_crds::extended::Additions;
-use understudy_crds::{DefaultsVersion, PodTemplate, ValidatedCluster};
+use understudy_crds::{BrokerGroup, DefaultsVersion, PodTemplate, ValidatedCluster};
 
 use super::build::network_policy::namespace;
 use super::dereference::DereferenceError;
 use super::ownership::controller;
-use crate::model::directives::Warning;
+use crate::model::assignment::Warning;
 use crate::model::names::{
     FIELD_MANAGER, GROUP_LABEL, INSTANCE_LABEL, MANAGED_BY_LABEL, ROLE_LABEL, gateway_selector_labels, labels,
 };
-use crate::model::stored::StoredGroup;
 
 /// Labels that differ between a cluster's pods, or change while they run. Any requirement on them may be met.
 const VARYING_LABELS: [&str; 5] = [
@@ -36,7 +34,6 @@ const VARYING_LABELS: [&str; 5] = [
 pub(super) async fn restrict(
     client: &Client,
     cluster: &mut ValidatedCluster,
-    additions: Option<&Additions>,
     defaults: DefaultsVersion,
 ) -> Result<Option<Warning>, DereferenceError> {
     let unset: Vec<&str> = unset_fields(cluster);
@@ -48,8 +45,8 @@ pub(super) async fn restrict(
     let policies =
         policies.map_err(|source| DereferenceError::Read { what: "the NetworkPolicies", source: source.into() })?;
     let Some(other) = policies.iter().find(|policy| isolates(policy, cluster)) else { return Ok(None) };
-    let group: Option<StoredGroup> = read_group(client, cluster).await?;
-    let named = named_namespaces(cluster, additions.into_iter().chain(group.as_ref().map(|it| &it.additions)));
+    let group: Option<BrokerGroup> = read_group(client, cluster).await?;
+    let named = named_namespaces(cluster, group.as_ref());
     let mut message = format!(
         "NetworkPolicy {} also selects the pods, so the operator does not admit all sources. Admit further ones in your \
          own policies, or in spec.{}",
@@ -77,19 +74,17 @@ fn unset_fields(cluster: &ValidatedCluster) -> Vec<&'static str> {
 }
 
 /// The sidecars of a group connect to every set, but only the group's spec lists their namespaces.
-async fn read_group(client: &Client, cluster: &ValidatedCluster) -> Result<Option<StoredGroup>, DereferenceError> {
+async fn read_group(client: &Client, cluster: &ValidatedCluster) -> Result<Option<BrokerGroup>, DereferenceError> {
     let Some(group) = &cluster.group else { return Ok(None) };
-    let read = Api::<StoredGroup>::namespaced(client.clone(), &cluster.namespace).get_opt(group.name.as_str()).await;
+    let read = Api::<BrokerGroup>::namespaced(client.clone(), &cluster.namespace).get_opt(group.name.as_str()).await;
     read.map_err(|source| DereferenceError::Read { what: "the BrokerGroup", source: source.into() })
 }
 
-fn named_namespaces<'a>(cluster: &ValidatedCluster, all: impl Iterator<Item = &'a Additions>) -> BTreeSet<String> {
-    let mut names: BTreeSet<String> = cluster.topology_namespaces.iter().filter(|it| *it != "*").cloned().collect();
-    for additions in all {
-        names.extend(additions.topology.tenants.iter().map(|tenant| tenant.namespace.clone()));
-        names.extend(additions.sidecars.iter().flat_map(|sidecars| sidecars.namespaces.clone()));
-    }
-    names
+fn named_namespaces(cluster: &ValidatedCluster, group: Option<&BrokerGroup>) -> BTreeSet<String> {
+    let allowed = cluster.topology_namespaces.iter().filter(|it| *it != "*");
+    let tenants = cluster.tenants.iter().chain(group.iter().flat_map(|it| &it.spec.template.topology.tenants));
+    let sidecars = cluster.sidecars.iter().chain(group.iter().flat_map(|it| &it.spec.sidecars));
+    allowed.chain(tenants.map(|it| &it.namespace)).chain(sidecars.flat_map(|it| &it.namespaces)).cloned().collect()
 }
 
 /// Whether `policy` is someone else's, restricts ingress, and can select a broker or a gateway.

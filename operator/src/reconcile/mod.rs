@@ -36,17 +36,15 @@ use kube::{Api, Client, ResourceExt};
 use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
 use understudy_crds::ValidatedCluster;
-use understudy_crds::extended::Additions;
 
 use self::apply::{ApplyError, apply, check_stateful_set, leave_alone};
-use self::build::{BuildError, Built, Mode, VerifiedCredentials, build};
+use self::build::{Mode, VerifiedCredentials, build};
 use self::dereference::{DereferenceError, Observed, dereference};
 use self::earlier::leave_behind;
 use self::failures::{GIVEN_AFTER, RESYNC_AFTER, ReconcileError};
 use self::volumes::Claims;
-use crate::model::assignment::{Applied, Claim, GivenDefinitions, Target};
+use crate::model::assignment::{Assignment, Claim, GivenDefinitions, Target, Volumes, Warnings};
 use crate::model::backups::Backups;
-use crate::model::directives::Directives;
 use crate::model::names::Names;
 use crate::model::scale_down::{ScaleLimits, replicas_for_now, room_for};
 
@@ -62,8 +60,6 @@ const HELD_AFTER: Duration = Duration::from_secs(30);
 /// What the BrokerCluster says beyond its [`Target`].
 #[derive(Clone, Copy)]
 pub(crate) struct Origin<'a> {
-    /// `None` if the spec cannot be decoded.
-    pub(crate) additions: Option<&'a Additions>,
     /// The BrokerGroup that has created it.
     pub(crate) group: Option<&'a OwnerReference>,
     /// Its own status has an epoch.
@@ -77,9 +73,8 @@ pub(crate) struct Origin<'a> {
 
 /// The result of a complete or partial reconciliation.
 pub(crate) struct Reconciled {
-    pub(crate) target: Target,
-    pub(crate) applied: Applied,
-    pub(crate) directives: Directives,
+    /// Without its problem and status.
+    pub(crate) assignment: Assignment,
     pub(crate) failed: Vec<ReconcileError>,
     pub(crate) again_after: Duration,
 }
@@ -124,14 +119,14 @@ pub(crate) async fn reconcile_objects(
     if !origin.sets_min_in_sync {
         for_now.cluster.min_in_sync = in_sync::default_minimum(client, &target.cluster).await?;
     }
-    let network_warning =
-        Box::pin(ingress::restrict(client, &mut for_now.cluster, origin.additions, lineage.defaults)).await?;
+    let network_warning = Box::pin(ingress::restrict(client, &mut for_now.cluster, lineage.defaults)).await?;
     let now = OffsetDateTime::now_utc();
     let mut built = build(&for_now, &observed, verified, now)?;
-    add_settings(&mut built, &target.cluster, origin, &observed)?;
-    if network_warning.is_some() && origin.additions.is_none() {
-        // The namespaces that the spec names are unknown, and must not be shut out.
-        built.objects.iter_mut().filter(|it| it.resource.kind == "NetworkPolicy").for_each(|it| it.mode = Mode::Leave);
+    if let Some(group) = origin.group {
+        build::group::share_user_secret(&mut built.objects, &target.cluster, group);
+    }
+    if target.cluster.replace_volumes {
+        Claims::of(&target.cluster, &observed.claims).skip_expansion(&mut built);
     }
     let is_rotating: bool = build::ca_rotation::is_under_way(&built.objects);
     let mut errors: Vec<ReconcileError> = observed.missing.drain(..).map(ReconcileError::from).collect();
@@ -159,8 +154,14 @@ pub(crate) async fn reconcile_objects(
     errors.extend(failed.into_iter().map(ReconcileError::from));
     errors.extend(claim_metadata::update(client, &target.cluster, &observed.claims).await.map(ReconcileError::from));
     errors.extend(earlier_pods::record(client, &target.cluster, &observed).await.map(ReconcileError::from));
-    let directives: Directives = Box::pin(direct(client, &target.cluster, origin, &observed, &mut errors)).await;
-    let directives = Directives { defaults_warning: lineage.warning(), network_warning, ..directives };
+    // Nothing irreversible is directed while the spec is invalid.
+    let promote = target.cluster.replica_of.as_ref().and_then(|it| it.promote).filter(|_| origin.is_valid);
+    let may_replace: bool = target.cluster.replace_volumes && origin.is_valid;
+    let account_created =
+        account_created(client, &target.cluster).await.map_err(|it| errors.push(it.into())).unwrap_or_default();
+    let volumes = Box::pin(compare_volumes(client, &target.cluster, &observed, may_replace, &mut errors)).await;
+    let sidecars = Box::pin(sidecars::publish(client, &target.cluster, &observed)).await.err();
+    let warnings = Warnings { sidecars, defaults: lineage.warning(), network: network_warning, users: None };
     applied.workload.lineage = lineage;
     let requested = applied.workload.volume_size.take();
     applied.workload.volume_size =
@@ -171,10 +172,10 @@ pub(crate) async fn reconcile_objects(
         || target.cluster.definitions.is_some()
         || volumes_wait
         || is_rotating
-        || directives.sidecar_problem.is_some()
+        || warnings.sidecars.is_some()
         // A set is not told when its group lists other namespaces.
-        || (directives.network_warning.is_some() && target.cluster.group.is_some())
-        || polls_sidecar_ca(&target.cluster, origin);
+        || (warnings.network.is_some() && target.cluster.group.is_some())
+        || polls_sidecar_ca(&target.cluster);
     let missing = applied.workload.pods < i32::from(target.pods);
     let service = observed.failover_service.and_then(|service| service.spec);
     applied.workload.ip_families = service.and_then(|spec| spec.ip_families).unwrap_or_default();
@@ -193,66 +194,46 @@ pub(crate) async fn reconcile_objects(
         (false, false) => RESYNC_AFTER,
     };
     let again_after = again_after.min(until_gateway_window(&target.cluster, now.unix_timestamp()));
-    Ok(Reconciled { target, applied, directives, failed: errors, again_after })
+    let assignment = Assignment { promote, volumes, account_created, warnings, ..Assignment::new(target, applied) };
+    Ok(Reconciled { assignment, failed: errors, again_after })
 }
 
-/// Applies the inputs that [`build`] cannot take.
-fn add_settings(
-    built: &mut Built,
-    cluster: &ValidatedCluster,
-    origin: Origin<'_>,
-    observed: &Observed,
-) -> Result<(), BuildError> {
-    if let Some(group) = origin.group {
-        build::group::share_user_secret(&mut built.objects, cluster, group);
-    }
-    let valid: Option<&Additions> = origin.additions.filter(|_| origin.is_valid);
-    build::single_sign_on::apply(&mut built.objects, valid, observed.stateful_set.as_ref());
-    let Some(additions) = origin.additions else { return Ok(()) };
-    if additions.storage.replace_volumes {
-        Claims::of(cluster, &observed.claims).skip_expansion(built);
-    }
-    build::additions::apply(&mut built.objects, cluster, additions)
+/// When the brokers' ServiceAccount was created, in seconds since 1970.
+async fn account_created(client: &Client, cluster: &ValidatedCluster) -> Result<Option<i64>, DereferenceError> {
+    let accounts: Api<ServiceAccount> = Api::namespaced(client.clone(), &cluster.namespace);
+    let account = accounts.get_opt(&Names::of(&cluster.name).broker_account()).await;
+    let account =
+        account.map_err(|source| DereferenceError::Read { what: "the ServiceAccount", source: source.into() })?;
+    Ok(account.and_then(|it| it.creation_timestamp()).map(|at| at.0.as_second()))
 }
 
-/// The steps that follow [`apply`]. Nothing irreversible is directed while the spec is invalid.
-async fn direct(
+/// Also replaces the claims that never had a volume. Call it after [`apply`], which may have recreated the StatefulSet.
+async fn compare_volumes(
     client: &Client,
     cluster: &ValidatedCluster,
-    origin: Origin<'_>,
     observed: &Observed,
+    may_replace: bool,
     errors: &mut Vec<ReconcileError>,
-) -> Directives {
-    let (valid, names) = (origin.additions.filter(|_| origin.is_valid), Names::of(&cluster.name));
-    let mut unread =
-        |what, source: kube::Error| errors.push(DereferenceError::Read { what, source: source.into() }.into());
-    let account =
-        Api::<ServiceAccount>::namespaced(client.clone(), &cluster.namespace).get_opt(&names.broker_account()).await;
-    let account = account.map_err(|error| unread("the ServiceAccount", error)).unwrap_or_default();
+) -> Volumes {
     let claims = Claims::of(cluster, &observed.claims);
-    let mut volumes =
-        claims.compare(observed.stateful_set.as_ref(), valid.is_some_and(|it| it.storage.replace_volumes));
-    if !volumes.mismatches.is_empty() {
-        let set =
-            Api::<StatefulSet>::namespaced(client.clone(), &cluster.namespace).get_opt(&names.stateful_set()).await;
-        let set = set.map_err(|error| unread("the StatefulSet", error)).unwrap_or_default();
-        volumes = claims.compare(set.as_ref(), volumes.may_replace);
-        errors.extend(claims.replace_unbound(client, &volumes).await.err().map(ReconcileError::from));
+    let volumes = claims.compare(observed.stateful_set.as_ref(), may_replace);
+    if volumes.mismatches.is_empty() {
+        return volumes;
     }
-    let sidecars = origin.additions.and_then(|it| it.sidecars.as_ref());
-    Directives {
-        promote: cluster.replica_of.as_ref().and(valid).and_then(|it| it.replica_of.promote),
-        volumes,
-        account_created: account.and_then(|it| it.creation_timestamp()).map(|at| at.0.as_second()),
-        sidecar_problem: sidecars::publish(client, cluster, sidecars, observed).await.err(),
-        ..Directives::default()
-    }
+    let sets: Api<StatefulSet> = Api::namespaced(client.clone(), &cluster.namespace);
+    let set = sets.get_opt(&Names::of(&cluster.name).stateful_set()).await.unwrap_or_else(|source| {
+        errors.push(DereferenceError::Read { what: "the StatefulSet", source: source.into() }.into());
+        None
+    });
+    let volumes = claims.compare(set.as_ref(), may_replace);
+    errors.extend(claims.replace_unbound(client, &volumes).await.err().map(ReconcileError::from));
+    volumes
 }
 
 /// Only the operator's own certificates are watched.
-fn polls_sidecar_ca(cluster: &ValidatedCluster, origin: Origin<'_>) -> bool {
+fn polls_sidecar_ca(cluster: &ValidatedCluster) -> bool {
     let is_given: bool = cluster.clients.tls.iter().any(|tls| tls.secret_name.is_some() || tls.issuer.is_some());
-    is_given && origin.additions.is_some_and(|it| it.sidecars.is_some())
+    is_given && cluster.sidecars.is_some()
 }
 
 /// No event announces the start of an update window, at which the gateways' Deployment must be resumed.

@@ -7,23 +7,20 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{Api, ListParams};
 use kube::{Client, Resource, ResourceExt};
 use time::OffsetDateTime;
-use understudy_crds::extended::Additions;
-use understudy_crds::{ClusterName, ValidatedCluster};
+use understudy_crds::{BrokerCluster, ClusterName, ValidatedCluster};
 
 use super::apply::apply_object;
 use super::build::credentials::Login;
-use super::build::{Prepared, additions, group, lineage, uses_broker_tls};
+use super::build::{Prepared, group, lineage, uses_broker_tls};
 use super::defaults::GroupHistory;
 use super::dereference::{DereferenceError, Observed, Platform, platform};
 use super::failures::{Failures, RESYNC_AFTER, ReconcileError};
 use super::gateways::{self, summarize};
 use super::{backups, defaults, ingress, sidecars};
-use crate::model::assignment::{Gateways, Problem, Target};
+use crate::model::assignment::{Gateways, Problem, Target, Warning};
 use crate::model::backups::Backups;
-use crate::model::directives::Warning;
 use crate::model::lineage::Lineage;
 use crate::model::names::{GROUP_LABEL, Names, client_tls_secret};
-use crate::model::stored::StoredCluster;
 
 /// The state of the shared objects after they were applied.
 #[derive(Clone, Debug, Default)]
@@ -48,13 +45,12 @@ pub(crate) struct Shared {
 pub(crate) async fn reconcile(
     client: &Client,
     target: &Target,
-    given: &Additions,
     first_set: Option<&ValidatedCluster>,
-    joined: &[&StoredCluster],
+    joined: &[&BrokerCluster],
     backed_up: &[ClusterName],
 ) -> Shared {
     let (mut shared, mut errors) = (Shared::default(), Vec::new());
-    if let Err(error) = steps(client, target, given, first_set, joined, &mut shared, &mut errors).await {
+    if let Err(error) = steps(client, target, first_set, joined, &mut shared, &mut errors).await {
         errors.push(error);
     }
     match schedule_backups(client, target, backed_up, &mut errors).await {
@@ -87,9 +83,8 @@ async fn schedule_backups(
 async fn steps(
     client: &Client,
     target: &Target,
-    given: &Additions,
     first_set: Option<&ValidatedCluster>,
-    joined: &[&StoredCluster],
+    joined: &[&BrokerCluster],
     shared: &mut Shared,
     errors: &mut Vec<ReconcileError>,
 ) -> Result<(), ReconcileError> {
@@ -116,8 +111,8 @@ async fn steps(
     let (mut restricted, mut failures) = (target.clone(), Vec::new());
     defaults::protect_metrics(&mut restricted.cluster, &observed, shared.lineage.defaults);
     shared.network_warning =
-        Box::pin(ingress::restrict(client, &mut restricted.cluster, Some(given), shared.lineage.defaults)).await?;
-    let mut objects = group::for_clients(
+        Box::pin(ingress::restrict(client, &mut restricted.cluster, shared.lineage.defaults)).await?;
+    let objects = group::for_clients(
         &restricted,
         first_set,
         login.as_ref(),
@@ -125,8 +120,7 @@ async fn steps(
         OffsetDateTime::now_utc(),
         &mut failures,
     )?;
-    additions::apply(&mut objects, cluster, given)?;
-    shared.sidecar_problem = sidecars::publish(client, cluster, given.sidecars.as_ref(), &observed).await.err();
+    shared.sidecar_problem = sidecars::publish(client, cluster, &observed).await.err();
     for object in objects {
         match apply_object(client, cluster, &object).await {
             Ok(live) => shared.gateways = read_gateways(&object, live).or(shared.gateways.take()),

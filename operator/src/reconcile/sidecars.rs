@@ -9,7 +9,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
-use understudy_crds::extended::Sidecars;
 use understudy_crds::sidecar::SECRET_SUFFIX;
 use understudy_crds::{SecretKeyRef, ValidatedCluster};
 use understudy_lease::api_error_text;
@@ -30,13 +29,8 @@ pub(crate) fn target(secret_name: &str) -> Option<ClusterKey> {
 }
 
 /// Call it after the certificates were applied. Returns the first failure.
-pub(super) async fn publish(
-    client: &Client,
-    cluster: &ValidatedCluster,
-    given: Option<&Sidecars>,
-    observed: &Observed,
-) -> Result<(), String> {
-    let Some(given) = given.filter(|_| !cluster.orders.paused) else { return Ok(()) };
+pub(super) async fn publish(client: &Client, cluster: &ValidatedCluster, observed: &Observed) -> Result<(), String> {
+    let Some(given) = cluster.sidecars.as_ref().filter(|_| !cluster.orders.paused) else { return Ok(()) };
     let gateway =
         cluster.sidecar_gateway(given).map_err(|it| it.to_string().replace("spec.gateway", "spec.sidecars"))?;
     let (mut settings, is_served) = sidecar_settings(cluster, &gateway, observed);

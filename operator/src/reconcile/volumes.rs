@@ -9,8 +9,7 @@ use understudy_crds::{Amount, ValidatedCluster};
 use super::apply::ApplyError;
 use super::build::Built;
 use super::build::volumes::{capacity, claimed, claimed_by, is_resized};
-use crate::model::assignment::Claim;
-use crate::model::directives::{Mismatch, Volumes};
+use crate::model::assignment::{Claim, Mismatch, Volumes};
 use crate::model::names::Names;
 
 /// The claims of the spec's pods.

@@ -36,8 +36,7 @@ use understudy_election::{BlockedReason, Contact, Decision, Lease, Register};
 use understudy_proto as wire;
 use understudy_record::ReplicaName;
 
-use crate::model::assignment::Workload;
-use crate::model::directives::Directives;
+use crate::model::assignment::{Problem, Volumes, Warnings, Workload};
 use crate::model::names::{FIELD_MANAGER, selector_text};
 use crate::model::node::Nodes;
 use crate::model::observed::{ObservedReplica, ObservedState};
@@ -46,7 +45,6 @@ use crate::model::rollout::RolloutStep;
 use crate::model::scale_down::HeldFor;
 use crate::model::volume_change::VolumeStep;
 
-pub use crate::model::assignment::Problem;
 pub(crate) use warnings::new_warnings;
 
 /// The write interval for catch-up progress, for condition messages, and for log positions during an outage.
@@ -89,7 +87,8 @@ pub(crate) struct Snapshot<'a> {
     pub(crate) nodes: &'a Nodes,
     pub(crate) unrouted: Option<&'a Unrouted>,
     pub(crate) replacement: Option<&'a Plan>,
-    pub(crate) directives: &'a Directives,
+    pub(crate) volumes: &'a Volumes,
+    pub(crate) warnings: &'a Warnings,
     /// Reason and message of a promotion or repair that is under way.
     pub(crate) operation: Option<(&'static str, String)>,
     pub(crate) volume_change: Option<&'a VolumeStep>,

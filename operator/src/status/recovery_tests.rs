@@ -33,6 +33,7 @@ fn following() -> wire::Standby {
 fn standby(standby: wire::Standby, has_replica_of: bool) -> Case {
     let mut case = Case::new();
     let source = ReplicaOf {
+        promote: None,
         addresses: vec!["source:7673".into()],
         tls_secret_name: "source".into(),
         queues: None,

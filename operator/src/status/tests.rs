@@ -84,7 +84,8 @@ impl Case {
             nodes: &self.nodes,
             unrouted: None,
             replacement: None,
-            directives: &Default::default(),
+            volumes: &Default::default(),
+            warnings: &Default::default(),
             operation: self.operation.clone(),
             volume_change: self.volume_change.as_ref(),
         };

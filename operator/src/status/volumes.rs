@@ -7,7 +7,7 @@ pub(super) const CLAIM_DELETED: &str = "ClaimDeleted";
 
 /// For the condition `VolumesMatch`.
 pub(super) fn mismatch(snapshot: &Snapshot<'_>) -> Option<(&'static str, String)> {
-    let volumes = &snapshot.directives.volumes;
+    let volumes = snapshot.volumes;
     let all: Vec<&str> = volumes.mismatches.values().map(|it| it.description.as_str()).collect();
     let remedy: &str = match volumes.mismatches.values().next()? {
         _ if !volumes.may_replace => "set spec.storage.replaceVolumes to replace these volumes one at a time",
@@ -41,6 +41,6 @@ pub(super) fn deleted(snapshot: &Snapshot<'_>) -> Option<(&'static str, String)>
 
 /// Text to append to the reason why `pod` does not run.
 pub(super) fn unbound_note(snapshot: &Snapshot<'_>, pod: &str) -> String {
-    let class: Option<&String> = snapshot.directives.volumes.unbound.get(pod);
+    let class: Option<&String> = snapshot.volumes.unbound.get(pod);
     class.map(|class| format!("; its claim has no volume of StorageClass {class}")).unwrap_or_default()
 }

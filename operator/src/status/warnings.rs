@@ -29,10 +29,10 @@ pub(super) fn all(snapshot: &Snapshot<'_>, previous: Option<&BrokerClusterStatus
         (LINKS, paused_links(snapshot)),
         (PLAUSIBLE, spec_checks::find(snapshot.cluster)),
         (VOLUMES, volumes::mismatch(snapshot)),
-        (SIDECARS, snapshot.directives.sidecar_problem.clone().map(|text| (NOT_PUBLISHED, text))),
-        (DEFAULTS, snapshot.directives.defaults_warning.clone()),
-        (NETWORK, snapshot.directives.network_warning.clone()),
-        (USERS, snapshot.directives.users_warning.clone()),
+        (SIDECARS, snapshot.warnings.sidecars.clone().map(|text| (NOT_PUBLISHED, text))),
+        (DEFAULTS, snapshot.warnings.defaults.clone()),
+        (NETWORK, snapshot.warnings.network.clone()),
+        (USERS, snapshot.warnings.users.clone()),
     ];
     findings.into_iter().filter_map(|(kind, finding)| {
         finding.map(|(reason, message)| Verdict::new(kind, ConditionStatus::False, reason, message))

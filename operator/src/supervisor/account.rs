@@ -78,14 +78,14 @@ impl Lockout {
 
 /// Whether the pod's token may belong to a deleted ServiceAccount.
 pub(super) fn predates_account(cx: &Context, pod: &PodFacts) -> bool {
-    let times: Option<(i64, i64)> = pod.created.zip(cx.directives.account_created);
+    let times: Option<(i64, i64)> = pod.created.zip(cx.assignment.account_created);
     times.is_some_and(|(pod, account)| pod < account && unix_now() < account.saturating_add(TOKEN_LIFE))
 }
 
 /// Whether a serving primary may be unable to write the Lease. Stopping an in-sync backup would then stop confirms.
 pub(super) fn is_lease_access_in_doubt(cx: &Context, observer: &Observer) -> bool {
     let shows_within: i64 = TOKEN_CACHE.saturating_add_unsigned(cx.cluster().failover.lease_duration.as_secs());
-    let is_recent: bool = cx.directives.account_created.is_some_and(|at| unix_now().saturating_sub(at) < shows_within);
+    let is_recent: bool = cx.assignment.account_created.is_some_and(|at| unix_now().saturating_sub(at) < shows_within);
     let primary: Option<&PodFacts> = observer.holder().and_then(|name| observer.pods().get(name));
     observer.serving(cx.now()).is_some()
         && (observer.is_lease_overdue(cx.now()) || (is_recent && primary.is_some_and(|pod| predates_account(cx, pod))))

@@ -23,15 +23,11 @@ use crate::supervisor::observe::peers::Peers;
 fn task(is_behind: bool) -> Supervisor {
     let tls = TlsMaterial { authorities: String::new(), certificate: String::new(), key: String::new() };
     let workload = Workload { pods: 3, update_revision: Some("new".into()), is_behind, ..Workload::default() };
-    let assignment = Assignment {
-        target: example("u-1"),
-        applied: Applied { tls, certificates_end: BTreeMap::new(), workload, slice_version: None },
-        problem: Some(Problem { reason: "ApplyFailed", message: "no such kind".into() }),
-        status: None,
-    };
+    let applied = Applied { tls, certificates_end: BTreeMap::new(), workload, slice_version: None };
+    let problem = Some(Problem { reason: "ApplyFailed", message: "no such kind".into() });
+    let assignment = Assignment { problem, ..Assignment::new(example("u-1"), applied) };
     let client = Client::new(service_fn(|_| pending::<Result<http::Response<Body>, std::io::Error>>()), "default");
     let channels = Channels {
-        directives: watch::channel(Default::default()).1,
         stored_status: watch::channel(None).1,
         nodes: nodes::unwatched(),
         pods_to_keep: watch::channel(None).0,

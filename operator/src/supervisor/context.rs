@@ -11,14 +11,12 @@ use understudy_crds::{Timestamp, ValidatedCluster};
 use understudy_record::ReplicaName;
 
 use crate::model::assignment::{Assignment, ClusterKey, Workload};
-use crate::model::directives::Directives;
 use crate::model::names::Names;
 use crate::status::events::{EventPublisher, reference};
 
 pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) assignment: Assignment,
-    pub(crate) directives: Directives,
     pub(crate) events: EventPublisher,
     /// The origin of the supervisor's clock. Components measure all times from it.
     pub(crate) started: Instant,
@@ -35,7 +33,7 @@ impl Context {
             ..ObjectMeta::default()
         };
         let events = EventPublisher::new(client.clone(), reference(&metadata));
-        Self { client, assignment, directives: Directives::default(), events, started: Instant::now(), reconcile }
+        Self { client, assignment, events, started: Instant::now(), reconcile }
     }
 
     pub(crate) fn now(&self) -> Duration {

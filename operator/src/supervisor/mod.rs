@@ -39,8 +39,7 @@ use understudy_crds::{BrokerCluster, BrokerClusterStatus, ValidatedCluster};
 pub(crate) use self::observe::channels::open_channel;
 use self::observe::nodes;
 pub(crate) use self::observe::peer::{Address, endpoint};
-use crate::model::assignment::{Assignment, ClusterKey, Problem, Target};
-use crate::model::directives::{Directives, Warning};
+use crate::model::assignment::{Assignment, ClusterKey, Problem, Target, Warning};
 use crate::model::node::Nodes;
 use crate::model::scale_down::ScaleLimits;
 use crate::status::events::{EventPublisher, reference};
@@ -53,14 +52,12 @@ struct Entry {
     pods_to_keep: watch::Receiver<Option<u8>>,
     may_stop: watch::Receiver<bool>,
     assignments: watch::Sender<Assignment>,
-    /// Set before `assignments`, whose change makes the supervisor read both.
-    directives: watch::Sender<Directives>,
     stored_status: watch::Sender<Option<BrokerClusterStatus>>,
     task: JoinHandle<()>,
 }
 
 /// The supervisors of all clusters.
-pub struct Supervisors {
+pub(crate) struct Supervisors {
     client: Client,
     is_standby: bool,
     nodes: watch::Receiver<Nodes>,
@@ -71,7 +68,7 @@ pub struct Supervisors {
 impl Supervisors {
     /// `namespace` is set if the operator manages only one. The returned channel names clusters to reconcile because
     /// the number of pods they need has changed ([`Self::pods_to_keep`]).
-    pub fn new(client: Client, namespace: Option<&str>) -> (Self, mpsc::Receiver<ClusterKey>) {
+    pub(crate) fn new(client: Client, namespace: Option<&str>) -> (Self, mpsc::Receiver<ClusterKey>) {
         let nodes = match namespace {
             None => nodes::watch_nodes(client.clone()),
             Some(_) => nodes::unwatched(),
@@ -88,7 +85,7 @@ impl Supervisors {
 
     /// The number of pods that the cluster must keep until the primary and the data have moved off those being removed.
     /// `None` if not known yet.
-    pub fn pods_to_keep(&self, key: &ClusterKey, uid: &str) -> Option<u8> {
+    fn pods_to_keep(&self, key: &ClusterKey, uid: &str) -> Option<u8> {
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = entries.get(key).filter(|entry| entry.uid == uid && !entry.task.is_finished())?;
         *entry.pods_to_keep.borrow()
@@ -103,22 +100,16 @@ impl Supervisors {
     }
 
     /// Starts the cluster's supervisor or updates its assignment. A different UID means a different cluster.
-    pub fn assign(&self, assignment: Assignment) {
-        self.assign_with(assignment, Directives::default());
-    }
-
-    pub(crate) fn assign_with(&self, assignment: Assignment, mut directives: Directives) {
+    pub(crate) fn assign(&self, mut assignment: Assignment) {
         let cluster = &assignment.target.cluster;
         let (key, uid) = ((cluster.namespace.clone(), cluster.name.to_string()), cluster.uid.clone());
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(entry) = entries.get(&key).filter(|entry| entry.uid == uid && !entry.task.is_finished()) {
-            directives.users_warning.clone_from(&entry.directives.borrow().users_warning);
-            let before: Directives = entry.directives.send_replace(directives.clone());
             entry.assignments.send_if_modified(|current| {
-                let same = before == directives
-                    && current.target == assignment.target
-                    && current.applied == assignment.applied
-                    && current.problem == assignment.problem;
+                assignment.warnings.users.clone_from(&current.warnings.users);
+                // Only a new supervisor reads the status.
+                current.status.clone_from(&assignment.status);
+                let same = *current == assignment;
                 *current = assignment;
                 !same
             });
@@ -126,14 +117,12 @@ impl Supervisors {
         }
         let stored_status = watch::Sender::new(assignment.status.clone());
         let (assignments, receiver) = watch::channel(assignment);
-        let directives = watch::Sender::new(directives);
         let (keep_sender, pods_to_keep) = watch::channel(None);
         let (stop_sender, may_stop) = watch::channel(false);
         let channels = task::Channels {
             nodes: self.nodes.clone(),
             pods_to_keep: keep_sender,
             may_stop: stop_sender,
-            directives: directives.subscribe(),
             stored_status: stored_status.subscribe(),
             reconcile: self.reconcile.clone(),
         };
@@ -142,7 +131,7 @@ impl Supervisors {
             false => tokio::spawn(task::run(self.client.clone(), channels, receiver)),
         };
         if let Some(before) =
-            entries.insert(key, Entry { uid, pods_to_keep, may_stop, assignments, directives, stored_status, task })
+            entries.insert(key, Entry { uid, pods_to_keep, may_stop, assignments, stored_status, task })
         {
             before.task.abort();
         }
@@ -151,18 +140,19 @@ impl Supervisors {
 
     /// Passes the current spec and annotations to the cluster's supervisor after a failed reconciliation. The
     /// supervisor continues with the objects applied earlier, and replaces no pods.
-    pub fn retarget(&self, target: Target, problem: Problem) {
+    pub(crate) fn retarget(&self, target: Target, problem: Problem) {
         let key = (target.cluster.namespace.clone(), target.cluster.name.to_string());
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(entry) = entries.get(&key).filter(|entry| entry.uid == target.cluster.uid) else { return };
-        // The current spec may have withdrawn it.
-        entry.directives.send_modify(|directives| directives.promote = None);
         entry.assignments.send_if_modified(|current| {
             // The failed reconciliation has determined neither of these.
             let (definitions, pods) = (current.target.definitions.clone(), current.target.pods);
             let target = Target { definitions, pods, ..target };
             let was_behind = std::mem::replace(&mut current.applied.workload.is_behind, true);
-            let changed = !was_behind || current.target != target || current.problem.as_ref() != Some(&problem);
+            // The current spec may have withdrawn the promotion.
+            let was_promoting = current.promote.take().is_some();
+            let changed =
+                !was_behind || was_promoting || current.target != target || current.problem.as_ref() != Some(&problem);
             (current.target, current.problem) = (target, Some(problem));
             changed
         });
@@ -180,19 +170,13 @@ impl Supervisors {
     /// Sets or clears the cluster's condition `UsersManaged`.
     pub(crate) fn note_users(&self, key: &ClusterKey, warning: Option<Warning>) {
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(entry) = entries.get(key).filter(|entry| entry.directives.borrow().users_warning != warning) {
-            entry.directives.send_modify(|directives| directives.users_warning = warning);
-            entry.assignments.send_modify(|_| {});
+        if let Some(entry) = entries.get(key).filter(|entry| entry.assignments.borrow().warnings.users != warning) {
+            entry.assignments.send_modify(|current| current.warnings.users = warning);
         }
     }
 
-    #[cfg(test)]
-    pub(crate) fn directives(&self, key: &ClusterKey) -> Directives {
-        self.entries.lock().unwrap()[key].directives.borrow().clone()
-    }
-
     /// Publishes a warning event without going through a supervisor.
-    pub fn announce(&self, cluster: &ObjectMeta, problem: &Problem) {
+    pub(crate) fn announce(&self, cluster: &ObjectMeta, problem: &Problem) {
         let events = EventPublisher::new(self.client.clone(), reference(cluster));
         events.warning(problem.reason, "Reconcile", problem.message.clone());
     }
@@ -208,7 +192,7 @@ impl Supervisors {
     }
 
     /// Stops the supervisors of clusters whose key and UID are not in `existing`.
-    pub fn retain(&self, existing: &[(ClusterKey, String)]) {
+    pub(crate) fn retain(&self, existing: &[(ClusterKey, String)]) {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         entries.retain(|key, entry| {
             let exists = existing.iter().any(|(other, uid)| other == key && *uid == entry.uid);

@@ -7,8 +7,7 @@ use kube::api::{Patch, PatchParams};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
-use understudy_crds::BrokerCluster;
-use understudy_crds::extended::Promote;
+use understudy_crds::{BrokerCluster, Promote};
 use understudy_lease::with_causes;
 use understudy_proto::disaster_recovery_client::DisasterRecoveryClient;
 use understudy_proto::{self as wire, ClaimSealRequest, PromoteStandbyRequest};
@@ -37,7 +36,7 @@ pub(crate) struct StandbyPromotion {
 impl StandbyPromotion {
     /// Reason and message for the `Ready` condition.
     pub(crate) fn text(&self, cx: &Context) -> Option<(&'static str, String)> {
-        cx.directives.promote?;
+        cx.assignment.promote?;
         Some(match &self.obstacle {
             Some(obstacle) => ("PromotionPending", format!("the standby is not promoted yet: {obstacle}")),
             None => ("Promoting", "promoting the standby".into()),
@@ -49,7 +48,7 @@ impl StandbyPromotion {
         cx: &Context,
         observer: &Observer,
     ) -> Option<impl Future<Output = Result<(), String>> + use<>> {
-        let (mode, name) = (cx.directives.promote?, cx.replicas().next()?);
+        let (mode, name) = (cx.assignment.promote?, cx.replicas().next()?);
         let status: Option<&wire::Status> = observer.state().replica(&name)?.live_status(cx.now());
         let request = if cx.cluster().orders.paused { Err("reconciliation is paused") } else { request(mode, status) };
         let request: Option<PromoteStandbyRequest> = request.map_err(|why| self.obstacle = Some(why.into())).ok()?;

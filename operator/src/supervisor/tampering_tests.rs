@@ -4,8 +4,7 @@ use serde_json::json;
 use understudy_election::{Incarnation, Stored, Version};
 
 use super::tests::Stage;
-use crate::model::assignment::Claim;
-use crate::model::directives::Mismatch;
+use crate::model::assignment::{Claim, Mismatch};
 use crate::model::pod::PodFacts;
 use crate::model::scene::{identity, name};
 use crate::model::volume_change::VolumeStep;
@@ -27,7 +26,7 @@ async fn a_primary_with_a_revoked_token_goes_first_unless_restarts_are_manual() 
         [(json!({}), vec!["DELETE orders-0"]), (json!({"update": {"strategy": "Supervised"}}), vec![])]
     {
         let mut stage = Stage::new(&json!({}), &spec);
-        stage.task.cx.directives.account_created = Some(unix_now());
+        stage.task.cx.assignment.account_created = Some(unix_now());
         for ordinal in 0..3 {
             stage.see_pod(ordinal, PodFacts { created: Some(0), ..stage.task.observer.pods()[&name(ordinal)].clone() });
         }
@@ -41,7 +40,7 @@ async fn a_primary_with_a_revoked_token_goes_first_unless_restarts_are_manual() 
 #[tokio::test]
 async fn during_maintenance_only_backups_with_a_revoked_token_are_replaced() {
     let mut stage = Stage::new(&json!({"understudy.dev/maintenance": "on"}), &json!({}));
-    stage.task.cx.directives.account_created = Some(unix_now());
+    stage.task.cx.assignment.account_created = Some(unix_now());
     stage.see_pod(2, PodFacts { created: Some(0), ..stage.task.observer.pods()[&name(2)].clone() });
     assert_eq!(stage.turn().await, ["DELETE orders-2"]);
 }
@@ -49,7 +48,7 @@ async fn during_maintenance_only_backups_with_a_revoked_token_are_replaced() {
 #[tokio::test]
 async fn a_revoked_backup_outside_the_set_gets_no_grace_period() {
     let mut stage = Stage::new(&json!({}), &json!({"replicas": 4}));
-    stage.task.cx.directives.account_created = Some(unix_now());
+    stage.task.cx.assignment.account_created = Some(unix_now());
     stage.task.observer.track_replicas(&stage.task.cx);
     stage.see_pod(3, PodFacts { uid: "p3".into(), created: Some(0), ..PodFacts::default() });
     assert_eq!(stage.turn().await, ["DELETE orders-3"]);
@@ -58,7 +57,7 @@ async fn a_revoked_backup_outside_the_set_gets_no_grace_period() {
 #[tokio::test]
 async fn a_restarted_primary_that_elected_itself_is_awaited_until_it_reports() {
     let mut stage = Stage::new(&json!({}), &json!({}));
-    stage.task.cx.directives.account_created = Some(unix_now());
+    stage.task.cx.assignment.account_created = Some(unix_now());
     stage.see_pod(0, PodFacts { created: Some(0), ..stage.task.observer.pods()[&name(0)].clone() });
     stage.after(20, &[0, 1, 2]);
     assert_eq!(stage.turn().await, ["DELETE orders-0"]);
@@ -84,8 +83,8 @@ async fn the_only_replica_is_not_replaced_while_its_claim_is_deleted() {
 async fn a_volume_change_replaces_deleted_claims_before_the_last_intact_one() {
     let (mut stage, mut change) = (Stage::new(&json!({}), &json!({})), VolumeChange::default());
     let cx = &mut stage.task.cx;
-    cx.directives.volumes.may_replace = true;
-    cx.directives
+    cx.assignment.volumes.may_replace = true;
+    cx.assignment
         .volumes
         .mismatches
         .insert("orders-1".into(), Mismatch { description: String::new(), is_replaceable: true });

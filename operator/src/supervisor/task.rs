@@ -38,7 +38,6 @@ use super::switchover::Switchover;
 use super::switchover::annotation::Removed;
 use super::volume_change::{VolumeChange, VolumeReplaced};
 use crate::model::assignment::{Assignment, ClusterKey};
-use crate::model::directives::Directives;
 use crate::model::node::Nodes;
 use crate::model::rollout::RolloutStep;
 use crate::model::volume_change::VolumeStep;
@@ -54,7 +53,6 @@ pub(super) struct Channels {
     pub(super) nodes: watch::Receiver<Nodes>,
     pub(super) pods_to_keep: watch::Sender<Option<u8>>,
     pub(super) may_stop: watch::Sender<bool>,
-    pub(super) directives: watch::Receiver<Directives>,
     pub(super) stored_status: watch::Receiver<Option<BrokerClusterStatus>>,
     pub(super) reconcile: mpsc::Sender<ClusterKey>,
 }
@@ -82,7 +80,6 @@ enum Done {
 
 struct Supervisor {
     cx: Context,
-    directives: watch::Receiver<Directives>,
     jobs: JoinSet<Done>,
     peers: Peers,
     observer: Observer,
@@ -107,10 +104,8 @@ struct Supervisor {
 
 impl Supervisor {
     fn new(client: Client, channels: Channels, assignment: Assignment, peers: Peers) -> Self {
-        let mut cx = Context::new(client, assignment, channels.reconcile);
-        cx.directives = channels.directives.borrow().clone();
+        let cx = Context::new(client, assignment, channels.reconcile);
         Self {
-            directives: channels.directives,
             jobs: JoinSet::new(),
             peers,
             observer: Observer::new(&cx, channels.nodes),
@@ -170,7 +165,6 @@ impl Supervisor {
                         self.routing.recheck();
                     }
                     self.cx.assignment = assignment;
-                    self.cx.directives = self.directives.borrow().clone();
                 }
                 Ok(()) = self.observer.nodes_changed() => {}
                 () = sleep => {}
@@ -294,7 +288,8 @@ impl Supervisor {
             nodes: &nodes,
             unrouted: self.routing.unrouted(),
             replacement: self.replacement.current(),
-            directives: &self.cx.directives,
+            volumes: &self.cx.assignment.volumes,
+            warnings: &self.cx.assignment.warnings,
             operation: self.account.text(&self.cx, &self.observer).or_else(|| self.promotion.text(&self.cx)),
             volume_change: self.volume_change.current(),
             unix_now: unix_now(),

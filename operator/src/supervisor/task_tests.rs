@@ -55,7 +55,7 @@ pub(crate) fn assignment(object: &Value) -> Assignment {
     let workload = Workload { pods: 3, update_revision: Some("new".into()), ..Workload::default() };
     let tls = TlsMaterial { authorities: String::new(), certificate: String::new(), key: String::new() };
     let applied = Applied { tls, certificates_end: BTreeMap::new(), workload, slice_version: None };
-    Assignment { target, applied, problem: None, status: None }
+    Assignment::new(target, applied)
 }
 
 impl Stage {
@@ -69,7 +69,6 @@ impl Stage {
         let (stop_sender, may_stop) = watch::channel(false);
         let stored_status = watch::Sender::new(None);
         let channels = Channels {
-            directives: watch::channel(Default::default()).1,
             stored_status: stored_status.subscribe(),
             nodes: nodes::unwatched(),
             pods_to_keep: watch::channel(None).0,

@@ -75,7 +75,7 @@ impl VolumeChange {
 }
 
 fn plan(cx: &Context, observer: &Observer, is_busy: bool) -> Option<VolumeStep> {
-    let (cluster, volumes, now) = (cx.cluster(), &cx.directives.volumes, cx.now());
+    let (cluster, volumes, now) = (cx.cluster(), &cx.assignment.volumes, cx.now());
     let is_due = |name: &ReplicaName| volumes.mismatches.get(name.as_str()).is_some_and(|it| it.is_replaceable);
     if !volumes.may_replace || !cx.replicas().any(|name| is_due(&name)) {
         return None;

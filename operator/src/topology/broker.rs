@@ -5,19 +5,19 @@ use std::fmt::Display;
 use futures::future::BoxFuture;
 use http::Method;
 use serde_json::{Value, json};
-use understudy_crds::DefaultsVersion;
+use understudy_crds::{DefaultsVersion, ValidatedCluster};
 
 use super::object::{BrokerObject, Location, SUSPENDED_TAG, has_tag};
 use super::resource::{Kind, Resource};
 use super::status::{Problem, Reason};
-use super::tenants::{self, Cluster};
+use super::tenants;
 use crate::model::assignment::ClusterKey;
 use crate::model::lineage::Lineage;
 
 /// Access to the clusters. Tests replace it.
 pub(super) trait Brokers: Send + Sync {
     /// The cluster's last valid spec. Fails with `ClusterNotFound` if the cluster is gone or being deleted.
-    fn cluster(&self, key: &ClusterKey) -> Result<Cluster, Problem>;
+    fn cluster(&self, key: &ClusterKey) -> Result<ValidatedCluster, Problem>;
 
     /// Sends a request to the primary. After an error, a write may or may not have been applied.
     fn call<'a>(&'a self, key: &'a ClusterKey, request: Request) -> BoxFuture<'a, Result<Response, String>>;
@@ -48,7 +48,7 @@ pub(crate) struct Response {
 pub(super) struct Broker<'a> {
     brokers: &'a dyn Brokers,
     key: ClusterKey,
-    cluster: Cluster,
+    cluster: ValidatedCluster,
     caller: String,
     is_routine: bool,
 }
@@ -96,12 +96,12 @@ impl<'a> Broker<'a> {
         self.cluster.group.is_some() && key.0 == self.key.0 && self.brokers.cluster(key).is_err()
     }
 
-    pub(super) fn cluster(&self) -> &Cluster {
+    pub(super) fn cluster(&self) -> &ValidatedCluster {
         &self.cluster
     }
 
     /// The cluster `key`, if it has the same objects: it is this cluster, or another set of its group.
-    pub(super) fn peer(&self, key: &ClusterKey) -> Option<Cluster> {
+    pub(super) fn peer(&self, key: &ClusterKey) -> Option<ValidatedCluster> {
         if *key == self.key {
             return Some(self.cluster.clone());
         }
@@ -183,7 +183,7 @@ pub(super) fn revokes(lineage: Option<Lineage>) -> bool {
 }
 
 /// Fails unless the cluster accepts this kind from the resource's namespace.
-pub(super) fn check_consent(cluster: &Cluster, resource: &Resource) -> Result<(), Problem> {
+pub(super) fn check_consent(cluster: &ValidatedCluster, resource: &Resource) -> Result<(), Problem> {
     if !tenants::allows(cluster, resource.namespace(), None) {
         return Err(Reason::NamespaceNotAllowed.with(format!(
             "BrokerCluster {}/{} does not accept resources from this namespace: add {} to its \

@@ -15,7 +15,7 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
-use understudy_crds::ValidatedCluster;
+use understudy_crds::{BrokerCluster, ValidatedCluster};
 use understudy_lease::with_causes;
 use understudy_proto::HttpRequest;
 use understudy_proto::http_request::Caller;
@@ -23,12 +23,11 @@ use understudy_proto::management_client::ManagementClient;
 
 use super::broker::{Brokers, Request, Response};
 use super::status::{Problem, Reason};
-use super::tenants::{Cluster, with_current_access};
+use super::tenants::with_current_access;
 use crate::model::assignment::{Assignment, ClusterKey, TlsMaterial};
 use crate::model::lineage::Lineage;
 use crate::model::names::{FORMING_ANNOTATION, Names, selector_text};
 use crate::model::pod::PodFacts;
-use crate::model::stored::StoredCluster;
 use crate::supervisor::{Address, endpoint, open_channel};
 
 /// Includes connecting, and replicating a change to the in-sync set.
@@ -40,7 +39,7 @@ const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Enough for 100,000 bindings between one exchange and one queue.
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
 
-pub(crate) type ClusterStore = Store<DeserializeGuard<StoredCluster>>;
+pub(crate) type ClusterStore = Store<DeserializeGuard<BrokerCluster>>;
 type Assigned = Box<dyn Fn(&ClusterKey) -> Option<Assignment> + Send + Sync>;
 
 pub(crate) struct Clusters {
@@ -72,7 +71,7 @@ impl Clusters {
         Self { client, store, assigned, connections: Mutex::default() }
     }
 
-    fn stored(&self, (namespace, name): &ClusterKey) -> Option<Arc<DeserializeGuard<StoredCluster>>> {
+    fn stored(&self, (namespace, name): &ClusterKey) -> Option<Arc<DeserializeGuard<BrokerCluster>>> {
         self.store.get(&ObjectRef::new(name).within(namespace)).filter(|it| it.meta().deletion_timestamp.is_none())
     }
 
@@ -155,7 +154,7 @@ impl Clusters {
 }
 
 impl Brokers for Clusters {
-    fn cluster(&self, key: &ClusterKey) -> Result<Cluster, Problem> {
+    fn cluster(&self, key: &ClusterKey) -> Result<ValidatedCluster, Problem> {
         let (namespace, name) = key;
         let Some(stored) = self.stored(key) else {
             self.connections().remove(key);

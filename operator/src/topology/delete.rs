@@ -114,7 +114,7 @@ async fn check_vhost_is_unshared(
     for kind in [Kind::Queue, Kind::Exchange] {
         let foreign = cx.list(kind, &[404]).await?.into_iter().find(|other| {
             let is_inside = match other.spec() {
-                Ok(Spec::Queue(spec, _)) => spec.vhost == vhost,
+                Ok(Spec::Queue(spec)) => spec.vhost == vhost,
                 Ok(Spec::Exchange(spec)) => spec.vhost == vhost,
                 _ => false,
             };

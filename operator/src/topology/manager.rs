@@ -109,7 +109,6 @@ pub(super) async fn pass_on(
     }
 }
 
-/// Brokers before 0.3.0 report no `contents`.
 fn has_messages(live: &Value) -> bool {
-    [&live["contents"]["messages"], &live["messages"], &live["messages_delayed"]].iter().any(|it| it.as_u64() > Some(0))
+    live["contents"]["messages"].as_u64() > Some(0)
 }

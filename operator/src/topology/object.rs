@@ -96,10 +96,10 @@ impl BrokerObject {
             Spec::Vhost(spec) => Self::vhost(spec),
             Spec::User(spec) => Self::user(spec, resource),
             Spec::Permission(spec) => Self::permission(spec, referenced_user),
-            Spec::Queue(spec, queue_type) => Self::queue(spec, queue_type.clone()),
+            Spec::Queue(spec) => Self::queue(spec),
             Spec::Exchange(spec) => Self::exchange(spec),
             Spec::Binding(spec) => Self::binding(spec),
-            Spec::Policy(spec, apply_to) => Self::policy(spec, apply_to.clone()),
+            Spec::Policy(spec) => Self::policy(spec),
             Spec::TopicPermission(spec) => Self::topic_permission(spec, referenced_user),
             Spec::OperatorPolicy(spec) => Self::operator_policy(spec),
             Spec::UsageLimit(spec) => Self::limit(spec, referenced_user),
@@ -156,9 +156,9 @@ impl BrokerObject {
         })
     }
 
-    fn queue(spec: &QueueSpec, queue_type: Option<Value>) -> Result<Self, Problem> {
+    fn queue(spec: &QueueSpec) -> Result<Self, Problem> {
         let mut arguments = spec.arguments.clone();
-        if let Some(queue_type) = spec.queue_type.map(|queue_type| json!(queue_type)).or(queue_type)
+        if let Some(queue_type) = spec.queue_type.map(|queue_type| json!(queue_type))
             && arguments.insert(QUEUE_TYPE.to_owned(), queue_type.clone()).is_some_and(|given| given != queue_type)
         {
             return Err(Reason::InvalidSpec.with("type and the argument x-queue-type differ: set only one of them"));
@@ -193,12 +193,11 @@ impl BrokerObject {
         Ok(Self::new(Kind::Binding, location, fields, vec![Location::exchange(vhost, source)?, target]))
     }
 
-    fn policy(spec: &PolicySpec, apply_to: Option<Value>) -> Result<Self, Problem> {
-        let apply_to: Value = apply_to.unwrap_or_else(|| json!(spec.apply_to));
+    fn policy(spec: &PolicySpec) -> Result<Self, Problem> {
         let PolicySpec { vhost, name, .. } = spec;
         let location = Location::new("policies", &[vhost, name], format!("policy {name:?} in virtual host {vhost:?}"))?;
         let fields = json!({
-            "pattern": spec.pattern, "apply-to": apply_to, "priority": spec.priority, "definition": spec.definition,
+            "pattern": spec.pattern, "apply-to": spec.apply_to, "priority": spec.priority, "definition": spec.definition,
         });
         Ok(Self::new(Kind::Policy, location, fields, vec![Location::vhost(vhost)?]))
     }
@@ -235,7 +234,8 @@ impl BrokerObject {
         let name = spec.name.as_str();
         let mut location = Location::new(collection, &[owner], format!("limit {name} of the {need}"))?;
         location.path = format!("{}/{name}", location.path);
-        let value: i64 = spec.quantity.as_ref().map_or(Ok(spec.value.into()), quota_bytes)?;
+        // The CRD requires one of the two. A negative value sets no limit.
+        let value: i64 = spec.quantity.as_ref().map_or(Ok(spec.value.map_or(-1, i64::from)), quota_bytes)?;
         Ok(Self { username, ..Self::new(Kind::UsageLimit, location, json!({"value": value}), vec![need]) })
     }
 

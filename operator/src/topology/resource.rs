@@ -6,7 +6,6 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{ApiResource, DynamicObject};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 use understudy_crds::topology::{
     self as crds, BindingSpec, ClusterReference, DeletionPolicy, ExchangeSpec, FederationSpec, OperatorPolicySpec,
@@ -79,10 +78,10 @@ impl Kind {
             Self::Vhost => Deserialize::deserialize(spec).map(Spec::Vhost),
             Self::User => Deserialize::deserialize(spec).map(Spec::User),
             Self::Permission => Deserialize::deserialize(spec).map(Spec::Permission),
-            Self::Queue => decode_with(spec, "type", "stream", Spec::Queue),
+            Self::Queue => Deserialize::deserialize(spec).map(Spec::Queue),
             Self::Exchange => Deserialize::deserialize(spec).map(Spec::Exchange),
             Self::Binding => Deserialize::deserialize(spec).map(Spec::Binding),
-            Self::Policy => decode_with(spec, "applyTo", "streams", Spec::Policy),
+            Self::Policy => Deserialize::deserialize(spec).map(Spec::Policy),
             Self::TopicPermission => Deserialize::deserialize(spec).map(Spec::TopicPermission),
             Self::OperatorPolicy => Deserialize::deserialize(spec).map(Spec::OperatorPolicy),
             Self::UsageLimit => Deserialize::deserialize(spec).map(Spec::UsageLimit),
@@ -92,29 +91,15 @@ impl Kind {
     }
 }
 
-/// Decodes a spec whose `field` may have a `value` that its Rust enum lacks. `variant` gets that value separately.
-fn decode_with<T: DeserializeOwned>(
-    spec: &Value,
-    field: &str,
-    value: &str,
-    variant: fn(T, Option<Value>) -> Spec,
-) -> serde_json::Result<Spec> {
-    let mut rest: Value = spec.clone();
-    let taken: Option<Value> = rest.as_object_mut().filter(|_| spec[field] == value).and_then(|it| it.remove(field));
-    Ok(variant(T::deserialize(&rest)?, taken))
-}
-
 #[derive(Clone, Debug)]
 pub(super) enum Spec {
     Vhost(VhostSpec),
     User(UserSpec),
     Permission(PermissionSpec),
-    /// With `type`, if that is `stream`.
-    Queue(QueueSpec, Option<Value>),
+    Queue(QueueSpec),
     Exchange(ExchangeSpec),
     Binding(BindingSpec),
-    /// With `applyTo`, if that is `streams`.
-    Policy(PolicySpec, Option<Value>),
+    Policy(PolicySpec),
     TopicPermission(TopicPermissionSpec),
     OperatorPolicy(OperatorPolicySpec),
     UsageLimit(UsageLimitSpec),
@@ -137,9 +122,9 @@ impl Spec {
             Self::Vhost(spec) => (&spec.cluster_reference, spec.deletion_policy),
             Self::User(spec) => (&spec.cluster_reference, spec.deletion_policy),
             Self::Permission(spec) => (&spec.cluster_reference, spec.deletion_policy),
-            Self::Queue(spec, _) => (&spec.cluster_reference, spec.deletion_policy),
+            Self::Queue(spec) => (&spec.cluster_reference, spec.deletion_policy),
             Self::Binding(spec) => (&spec.cluster_reference, spec.deletion_policy),
-            Self::Policy(spec, _) => (&spec.cluster_reference, spec.deletion_policy),
+            Self::Policy(spec) => (&spec.cluster_reference, spec.deletion_policy),
             Self::TopicPermission(spec) => (&spec.cluster_reference, spec.deletion_policy),
             Self::OperatorPolicy(spec) => (&spec.cluster_reference, spec.deletion_policy),
             Self::UsageLimit(spec) => (&spec.cluster_reference, spec.deletion_policy),
@@ -214,10 +199,10 @@ impl Resource {
             Spec::UsageLimit(spec) => spec.vhost.as_deref(),
             Spec::Vhost(VhostSpec { name: vhost, .. })
             | Spec::Permission(PermissionSpec { vhost, .. })
-            | Spec::Queue(QueueSpec { vhost, .. }, _)
+            | Spec::Queue(QueueSpec { vhost, .. })
             | Spec::Exchange(ExchangeSpec { vhost, .. })
             | Spec::Binding(BindingSpec { vhost, .. })
-            | Spec::Policy(PolicySpec { vhost, .. }, _)
+            | Spec::Policy(PolicySpec { vhost, .. })
             | Spec::TopicPermission(TopicPermissionSpec { vhost, .. })
             | Spec::OperatorPolicy(OperatorPolicySpec { vhost, .. })
             | Spec::Shovel(ShovelSpec { vhost, .. })

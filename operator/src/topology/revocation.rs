@@ -19,8 +19,7 @@ use super::object::{BrokerObject, RETAINED_TAG, SUSPENDED_TAG, encode, has_tag, 
 use super::resource::{Kind, Resource};
 use super::status::{Problem, printable};
 use super::tenants::allows;
-use crate::model::assignment::ClusterKey;
-use crate::model::directives::Warning;
+use crate::model::assignment::{ClusterKey, Warning};
 use crate::model::lineage::Lineage;
 
 const INTERVAL: Duration = Duration::from_secs(10);

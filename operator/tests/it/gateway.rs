@@ -202,23 +202,6 @@ async fn updating_the_brokers_never_changes_the_deployment() {
 }
 
 #[tokio::test]
-async fn gateways_of_the_release_get_the_zone_preference_only_when_they_are_replaced_anyway() {
-    const TERMS: &str = "/spec/affinity/podAntiAffinity/preferredDuringSchedulingIgnoredDuringExecution";
-    let scene = Scene::running(json!({"gateway": {}})).await;
-    scene.api.change(DEPLOYMENT, |live| {
-        let zones = live["spec"]["template"].pointer_mut(TERMS).unwrap().as_array_mut().unwrap().pop().unwrap();
-        assert_eq!(zones["podAffinityTerm"]["topologyKey"], "topology.kubernetes.io/zone");
-    });
-    let released = scene.template();
-    assert_eq!(scene.reconcile(json!({"gateway": {"replicas": 3}})).await, "");
-    assert_eq!(scene.template(), released);
-    for _ in 0..2 {
-        assert_eq!(scene.reconcile(json!({"gateway": {"image": "broker:2"}})).await, "");
-        assert_eq!(scene.template().pointer(TERMS).unwrap().as_array().unwrap().len(), 2);
-    }
-}
-
-#[tokio::test]
 async fn the_image_follows_the_brokers_until_a_gateway_is_ready() {
     let scene = Scene::new();
     for image in ["mistyped", "corrected"] {

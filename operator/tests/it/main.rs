@@ -14,5 +14,6 @@ mod manifests;
 mod monitoring;
 mod objects;
 mod platforms;
+mod settings;
 mod shared_store;
 mod standby;

@@ -102,7 +102,7 @@ fn a_port_stays_while_an_older_pod_serves_it() {
 }
 
 #[test]
-fn settings_are_variables_so_that_a_released_broker_still_starts() {
+fn the_settings_are_environment_variables() {
     let on = built(json!({"clients": {"tls": {}}, "management": {"queueMetrics": 0}}), &Observed::default());
     let off = built(json!({"clients": {"tls": {}}, "management": {"enabled": false}}), &Observed::default());
     assert_eq!(container(&on)["args"], container(&off)["args"]);

@@ -84,7 +84,7 @@ fn everything_set() {
     expect_file!["golden/everything-set.yaml"].assert_eq(&yaml(&built(spec, &Observed::default())));
 }
 
-/// Any other change of the arguments would restart existing clusters, and older brokers reject the flag.
+/// Any other change of the arguments would restart existing clusters.
 #[test]
 fn only_the_json_log_format_changes_the_broker_arguments() {
     let arguments = |broker: Value| {

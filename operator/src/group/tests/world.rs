@@ -19,7 +19,6 @@ use crate::group::access::ClusterAccess;
 use crate::group::pass::{self, Context};
 use crate::model::assignment::ClusterKey;
 use crate::model::node::Nodes;
-use crate::model::stored::StoredCluster;
 use crate::reconcile::validate::Defaults;
 use crate::topology::{Request, Response};
 
@@ -205,7 +204,7 @@ pub(super) fn cluster_status(name: &str, primary: usize) -> Value {
 }
 
 impl ClusterAccess for Brokers {
-    fn list(&self, _: &str, is_relevant: &dyn Fn(&BrokerCluster) -> bool) -> Vec<StoredCluster> {
+    fn list(&self, _: &str, is_relevant: &dyn Fn(&BrokerCluster) -> bool) -> Vec<BrokerCluster> {
         let read = |name: &str| {
             let mut cluster = self.api.get(&cluster_path(name))?;
             let mut hasher = DefaultHasher::new();
@@ -219,7 +218,7 @@ impl ClusterAccess for Brokers {
             cluster["metadata"]["generation"] = generation;
             Some(serde_json::from_value(cluster).unwrap())
         };
-        NAMES.into_iter().filter_map(read).filter(|it: &StoredCluster| is_relevant(it)).collect()
+        NAMES.into_iter().filter_map(read).filter(|it: &BrokerCluster| is_relevant(it)).collect()
     }
 
     fn nodes(&self) -> Nodes {

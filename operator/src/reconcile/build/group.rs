@@ -5,7 +5,6 @@
 use k8s_openapi::api::core::v1::{Secret, Service, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use time::OffsetDateTime;
-use understudy_crds::extended::Extended;
 use understudy_crds::group::ValidatedGroup;
 use understudy_crds::{BrokerCluster, ClusterName, DEFAULTS_ANNOTATION, DefaultsVersion, ValidatedCluster};
 
@@ -112,15 +111,14 @@ pub(crate) fn share_user_secret(objects: &mut [Prepared], set: &ValidatedCluster
 }
 
 /// The value of [`TEMPLATE_ANNOTATION`] on a set that has the group's template.
-pub(crate) fn template_hash(group: &Extended<ValidatedGroup>) -> String {
-    let set = Extended::new(BrokerCluster::new("", group.template().clone()), group.additions.for_set());
-    hash(&serde_json::json!(set)["spec"])
+pub(crate) fn template_hash(group: &ValidatedGroup) -> String {
+    hash(&serde_json::json!(group.template()))
 }
 
 /// A set that the group creates. `user_version` is the version of the first set's user Secret. `is_forming` marks the
 /// first set and withholds its definitions. `is_initial` says whether the set is one of a new group's.
 pub(crate) fn set(
-    group: &Extended<ValidatedGroup>,
+    group: &ValidatedGroup,
     name: &ClusterName,
     catalog: &ClusterName,
     user_version: Option<&str>,
@@ -141,11 +139,39 @@ pub(crate) fn set(
         spec.definitions = None;
         annotations.insert(FORMING_ANNOTATION.into(), "true".into());
     }
-    let mut object = [prepare(
-        &Extended::new(BrokerCluster { metadata, spec, status: None }, group.additions.for_set()),
-        Mode::Apply,
-    )?];
+    let mut object = [prepare(&BrokerCluster { metadata, spec, status: None }, Mode::Apply)?];
     common_metadata::add(&mut object, &shared.common_metadata);
     let [object] = object;
     Ok(object)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Another hash would make the sets of an existing group take turns as if the template had changed.
+    #[test]
+    fn the_template_hash_is_that_of_release_0_3_0() {
+        let oidc = json!({
+            "issuer": "https://id.example", "audience": "shop", "groupsClaim": "teams", "adminGroups": ["ops"],
+            "roles": [{"group": "a", "user": "b"}], "console": {"clientId": "c"},
+        });
+        let full = json!({
+            "disruptionBudget": {"maxUnavailable": 2}, "storage": {"replaceVolumes": true},
+            "failover": {"slowReplicas": "Tolerate"}, "topology": {"tenants": [{"namespace": "team", "vhosts": []}]},
+            "clients": {"tokens": {"oidc": oidc}},
+        });
+        for (template, expected) in
+            [(json!({}), "ad0197c2af786b7aa455b6889405507c"), (full, "1d7eec64821be805bbfea6e9561018c8")]
+        {
+            let spec = json!({"sets": 1, "template": template, "sidecars": {"namespaces": ["web"]}, "gateway": {"disruptionBudget": {}}});
+            let group = json!({"metadata": {"name": "shop", "namespace": "prod", "uid": "g-1"}, "spec": spec});
+            assert_eq!(
+                template_hash(&ValidatedGroup::parse(&serde_json::from_value(group).unwrap()).unwrap()),
+                expected
+            );
+        }
+    }
 }

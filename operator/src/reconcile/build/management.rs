@@ -17,7 +17,7 @@ pub(super) fn ports(cluster: &ValidatedCluster) -> Vec<ClientPort> {
     MANAGEMENT_PORTS.into_iter().filter(|(_, number)| is_open(*number)).collect()
 }
 
-/// Environment variables instead of flags, because brokers of earlier releases refuse unknown flags.
+/// Flags instead of these variables would restart the brokers of existing clusters.
 pub(super) fn environment(cluster: &ValidatedCluster) -> impl Iterator<Item = EnvVar> {
     let settings = cluster.management;
     let variables = [

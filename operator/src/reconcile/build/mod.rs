@@ -2,7 +2,6 @@
 //! [`Observed`] state always produce the same objects, except for Secrets that are missing or due for renewal.
 
 mod access;
-pub(crate) mod additions;
 mod backup;
 pub(crate) mod ca_rotation;
 mod certificates;
@@ -27,7 +26,7 @@ mod pull_policy;
 mod security;
 mod service;
 mod settings;
-pub(crate) mod single_sign_on;
+mod single_sign_on;
 mod standby;
 mod stateful_set;
 pub(crate) mod volumes;
@@ -38,7 +37,6 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::Resource;
 use kube::api::ApiResource;
 use serde::Serialize;
@@ -203,10 +201,7 @@ pub fn build(
         }
     }
     objects.extend(membership::primary_service(cluster, observed)?);
-    objects.push(match cluster.replicas > 1 {
-        true => prepare(&disruption_budget::build(cluster), Mode::Apply)?,
-        false => absent::<PodDisruptionBudget>(names.disruption_budget()),
-    });
+    objects.push(disruption_budget::brokers(cluster)?);
     objects.push(match cluster.network_policy {
         true => {
             prepare(&network_policy::brokers(cluster, &all_ports, target.operator_namespace.as_deref()), Mode::Apply)?

@@ -44,13 +44,13 @@ pub(super) fn affinity(cluster: &ValidatedCluster) -> Affinity {
     Affinity { pod_anti_affinity: given.pod_anti_affinity.or(Some(anti_affinity(required, preferred))), ..given }
 }
 
-/// Separates the gateways by node and, with `by_zone`, by zone. Nothing is required, because a rolling update needs room
+/// Separates the gateways by node and by zone. Nothing is required, because a rolling update needs room
 /// for one more pod.
-pub(super) fn gateway_affinity(cluster: &ValidatedCluster, overrides: &PodTemplate, by_zone: bool) -> Affinity {
+pub(super) fn gateway_affinity(cluster: &ValidatedCluster, overrides: &PodTemplate) -> Affinity {
     let gateways = gateway_selector(&cluster.name);
     let given = overrides.spec.as_ref().and_then(|spec| serde_json::from_value(spec.get("affinity")?.clone()).ok());
     let mut preferred = vec![apart(&gateways, HOSTNAME_KEY, NODE_WEIGHT)];
-    if by_zone && !has_own_constraints(overrides) && !prefers_a_zone(&given.unwrap_or_default()) {
+    if !has_own_constraints(overrides) && !prefers_a_zone(&given.unwrap_or_default()) {
         preferred.push(apart(&gateways, ZONE_KEY, ZONE_WEIGHT));
     }
     Affinity { pod_anti_affinity: Some(anti_affinity(None, preferred)), ..Affinity::default() }

@@ -19,7 +19,7 @@ use understudy_crds::{
 
 use super::service::{ClientPort, client_ports};
 use super::workload::Workload;
-use super::{links, management, membership, placement, pull_policy, settings, standby};
+use super::{links, management, membership, placement, pull_policy, settings, single_sign_on, standby};
 use crate::model::names::{AMQP_PORT, AMQPS_PORT, DATA_VOLUME, GRPC_PORT, HTTP_PORT, Names};
 use crate::reconcile::dereference::Observed;
 use crate::reconcile::validate::Target;
@@ -59,6 +59,7 @@ pub(super) fn build(target: &Target, names: &Names, observed: &Observed) -> PodS
     standby::add_to_pod(cluster, &mut additions);
     links::add_to_pod(cluster, &mut additions);
     membership::add_to_pod(cluster, &mut additions);
+    single_sign_on::add_to_pod(cluster, &mut additions);
     let container = container(target, &additions);
     PodSpec {
         service_account_name: Some(names.broker_account()),
@@ -119,7 +120,7 @@ fn container(target: &Target, additions: &Additions) -> Container {
     }
 }
 
-/// Makes listeners on `0.0.0.0` accept IPv6 too. Older images ignore the variable, but would refuse a flag.
+/// Makes listeners on `0.0.0.0` accept IPv6 too. A flag instead of the variable would replace every running pod.
 pub(super) fn dual_stack() -> EnvVar {
     EnvVar { name: "UNDERSTUDY_DUAL_STACK".into(), value: Some("true".into()), value_from: None }
 }

@@ -59,6 +59,11 @@ pub(super) fn configured(
             AMQPS => numbers.amqps.into(),
             _ => *target,
         },
+        node_port: match *name {
+            AMQP => given.amqp_node_port,
+            AMQPS => given.amqps_node_port,
+            _ => None,
+        },
         ..port(name, *target)
     });
     let has_own_families = given.ip_family_policy.is_some() || !given.ip_families.is_empty();

@@ -1,9 +1,11 @@
 //! The ConfigMap with the settings that can change without replacing pods. Every broker pod mounts it, and it uses the
 //! broker's own settings format.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
-use understudy_crds::ValidatedCluster;
+use understudy_crds::{SlowReplicas, ValidatedCluster};
 
 use crate::model::names::{Names, metadata};
 use crate::model::settings::wanted;
@@ -30,5 +32,9 @@ pub(super) fn build(cluster: &ValidatedCluster) -> ConfigMap {
     let mut metadata = metadata(cluster, Names::of(&cluster.name).settings());
     let is_low: bool = cluster.min_in_sync == 1 && cluster.replicas > 1;
     metadata.annotations = is_low.then(|| [(SINGLE_COPY_ANNOTATION.to_owned(), "true".to_owned())].into());
-    ConfigMap { metadata, data: Some([(KEY.to_owned(), text)].into()), ..ConfigMap::default() }
+    let mut data = BTreeMap::from([(KEY.to_owned(), text)]);
+    if cluster.slow_replicas == SlowReplicas::Tolerate {
+        data.insert("slow-replicas".into(), "tolerate\n".into());
+    }
+    ConfigMap { metadata, data: Some(data), ..ConfigMap::default() }
 }

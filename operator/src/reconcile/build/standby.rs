@@ -44,7 +44,11 @@ fn primary_service(cluster: &ValidatedCluster, access: &StandbyAccessSettings) -
         selector: Some(selector),
         // A standby must still reach a primary that refuses clients.
         publish_not_ready_addresses: Some(true),
-        ports: Some(vec![ServicePort { app_protocol: Some("tls".into()), ..service::port(PORT.0, PORT.1) }]),
+        ports: Some(vec![ServicePort {
+            app_protocol: Some("tls".into()),
+            node_port: access.node_port,
+            ..service::port(PORT.0, PORT.1)
+        }]),
         ..service::ip_families(&cluster.service)
     };
     Service { metadata, spec: Some(spec), status: None }

@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slice_written_by_an_older_broker_gets_the_pods_uid() {
+    fn a_slice_without_the_pods_uid_gets_it() {
         let mut older = live(7, "10.0.0.7");
         older.endpoints[0].target_ref.as_mut().unwrap().uid = None;
         let Step::Replace(written) = step(&older, &at(7, "10.0.0.7")) else { panic!("no replace") };
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slice_of_an_earlier_release_gets_the_management_ports() {
+    fn a_slice_without_the_management_ports_gets_them() {
         let mut released = live(7, "10.0.0.7");
         released.ports.get_or_insert_default().retain(|port| port.port < Some(15_000));
         let Step::Replace(written) = step(&released, &at(7, "10.0.0.7")) else { panic!("no replace") };

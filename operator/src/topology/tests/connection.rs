@@ -31,7 +31,7 @@ fn clusters(api: &FakeApi) -> (Clusters, impl FnMut(Value) + use<>) {
     let tls = TlsMaterial { authorities: String::new(), certificate: String::new(), key: String::new() };
     let applied =
         Applied { tls, certificates_end: BTreeMap::new(), workload: Workload::default(), slice_version: None };
-    let assignment = Assignment { target, applied, problem: None, status: None };
+    let assignment = Assignment::new(target, applied);
     let mut writer = Writer::default();
     let clusters = Clusters::new(api.client(), writer.as_reader(), Box::new(move |_| Some(assignment.clone())));
     (clusters, move |object| writer.apply_watcher_event(&Event::Apply(serde_json::from_value(object).unwrap())))

@@ -159,7 +159,7 @@ async fn a_renamed_resource_keeps_its_object_unless_that_grants_access() {
 #[tokio::test(start_paused = true)]
 async fn a_rename_with_other_properties_keeps_a_queue_that_has_messages() {
     let (scene, successor) = (with_deletable_queue(QUEUE).await, (Kind::Queue, "team/next"));
-    scene.broker().objects.get_mut("queues/%2F/work").unwrap()["messages"] = 3.into();
+    scene.broker().objects.get_mut("queues/%2F/work").unwrap()["contents"] = json!({"messages": 3});
     scene.create(successor, json!({"name": "work", "durable": false}));
     assert!(scene.delete(QUEUE).await);
     assert_eq!(scene.take_broker_writes(), NO_WRITES);

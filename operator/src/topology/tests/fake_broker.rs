@@ -6,15 +6,12 @@ use std::sync::{Mutex, MutexGuard};
 use futures::future::BoxFuture;
 use http::Method;
 use serde_json::{Value, json};
-use understudy_crds::ValidatedCluster;
+use understudy_crds::{BrokerCluster, ValidatedCluster};
 
-use crate::model::assignment::ClusterKey;
-use crate::model::directives::Warning;
+use crate::model::assignment::{ClusterKey, Warning};
 use crate::model::lineage::Lineage;
-use crate::model::stored::StoredCluster;
 use crate::topology::broker::{Brokers, Request, Response};
 use crate::topology::status::{Problem, Reason};
-use crate::topology::tenants::Cluster;
 
 #[derive(Default)]
 pub(super) struct FakeBroker(Mutex<State>);
@@ -108,7 +105,7 @@ impl State {
 }
 
 impl Brokers for FakeBroker {
-    fn cluster(&self, (namespace, name): &ClusterKey) -> Result<Cluster, Problem> {
+    fn cluster(&self, (namespace, name): &ClusterKey) -> Result<ValidatedCluster, Problem> {
         let exists = |spec: &Value| namespace == "shop" && (name == "orders" || spec["group"].is_object());
         let spec = self.state().cluster.clone().filter(exists);
         let spec = spec.ok_or_else(|| Reason::ClusterNotFound.with("no such cluster"))?;
@@ -116,8 +113,8 @@ impl Brokers for FakeBroker {
             "apiVersion": "understudy.dev/v1alpha1", "kind": "BrokerCluster", "spec": spec,
             "metadata": {"name": name, "namespace": namespace, "uid": "u-1"},
         });
-        let stored: StoredCluster = serde_json::from_value(cluster).unwrap();
-        Ok(Cluster::new(ValidatedCluster::parse(&stored).unwrap(), stored.additions))
+        let stored: BrokerCluster = serde_json::from_value(cluster).unwrap();
+        Ok(ValidatedCluster::parse(&stored).unwrap())
     }
 
     fn keys(&self) -> Vec<ClusterKey> {

@@ -1,9 +1,8 @@
 //! Namespaces that are confined to named virtual hosts.
 
-use understudy_crds::ValidatedCluster;
+use understudy_crds::{BrokerCluster, ValidatedCluster};
 
 use super::*;
-use crate::model::stored::StoredCluster;
 use crate::topology::tenants::{allows, with_current_access};
 
 fn confine(scene: &Scene) {
@@ -56,7 +55,7 @@ async fn confining_a_namespace_ends_its_access_and_keeps_the_messages() {
 
 #[test]
 fn an_invalid_spec_can_end_access_but_not_grant_it() {
-    let cluster = |allowed: &str| -> StoredCluster {
+    let cluster = |allowed: &str| -> BrokerCluster {
         let metadata = json!({"name": "orders", "namespace": "shop", "uid": "1"});
         serde_json::from_value(json!({"metadata": metadata, "spec": {"topology": {"allowedNamespaces": [allowed]}}}))
             .unwrap()

@@ -168,7 +168,7 @@ fn job(target: &Target, restore: &Restore, observed: &Observed, claim_name: Stri
         access: &restore.access,
         region_key: observed.restore.region_key,
         arguments: arguments.map(str::to_owned).into(),
-        // Selects this cluster's file in the backup of a group. Released images would refuse a flag.
+        // Selects this cluster's file in the backup of a group.
         variable: EnvVar {
             name: "UNDERSTUDY_RESTORE_SET".into(),
             value: Some(target.cluster.name.to_string()),

@@ -80,7 +80,7 @@ fn cron_job(
         access: &backup.access,
         region_key: observed.backups.region_key,
         arguments,
-        // A restored namespace has the original's log and prefix, but another UID. Released images would refuse a flag.
+        // A restored namespace has the original's log and prefix, but another UID.
         variable: EnvVar {
             name: "UNDERSTUDY_BACKUP_WRITER".into(),
             value: Some(cluster.uid.clone()),

@@ -7,7 +7,6 @@
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy, RollingUpdateDeployment};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
-use serde_json::json;
 use time::OffsetDateTime;
 use understudy_crds::GatewaySettings;
 
@@ -17,7 +16,6 @@ use crate::model::rollout::Suspension;
 use crate::reconcile::build::pod::metrics_label;
 use crate::reconcile::build::workload::Workload;
 use crate::reconcile::build::{BuildError, pull_policy};
-use crate::reconcile::covers::covers;
 use crate::reconcile::dereference::Observed;
 use crate::reconcile::gateways::{container, pod_spec, summarize};
 use crate::reconcile::validate::Target;
@@ -38,16 +36,9 @@ pub(super) fn build(
     let mut metadata = gateway_metadata(cluster);
     metadata.annotations = pinned.map(|_| [(IMAGE_PINNED_ANNOTATION.to_owned(), "true".to_owned())].into());
     let image = image(target, gateway, pinned);
-    let template = |by_zone| {
-        let pod = pod::build(cluster, gateway, &image, by_zone, observed.platform);
-        let labels = metadata.labels.clone().into_iter().flatten().chain(metrics_label(cluster)).collect();
-        Workload::Gateway.template(labels, pod, &gateway.pod_template, observed.platform)
-    };
-    // The gateways of 0.1.1 have no zone preference. They get it when a new image or setting replaces them anyway.
-    let without_zones = template(false)?;
-    let live = pinned.and_then(|live| live.spec.as_ref());
-    let is_unchanged = live.is_some_and(|live| covers(&json!(live.template), &json!(without_zones)));
-    let template = if is_unchanged { without_zones } else { template(true)? };
+    let pod = pod::build(cluster, gateway, &image, observed.platform);
+    let labels = metadata.labels.clone().into_iter().flatten().chain(metrics_label(cluster)).collect();
+    let template = Workload::Gateway.template(labels, pod, &gateway.pod_template, observed.platform)?;
     let suspension =
         pinned.and_then(|live| Suspension::of_gateways(cluster, summarize(live).ready, now.unix_timestamp()));
     let is_scaled_up: bool = existing.is_some_and(|live| autoscaled_replicas(live) > Some(gateway.replicas.into()));

@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use time::OffsetDateTime;
 use understudy_crds::{GatewaySettings, ValidatedCluster, sidecar};
 
 use super::service::{self, CLIENT_PORTS, ClientPort};
-use super::{BuildError, Mode, Prepared, absent, foreign, network_policy, prepare};
-use crate::model::names::{AMQPS_PORT, Names, gateway_metadata, gateway_selector, gateway_selector_labels};
+use super::{BuildError, Mode, Prepared, absent, disruption_budget, foreign, network_policy, prepare};
+use crate::model::names::{AMQPS_PORT, Names, gateway_metadata, gateway_selector_labels};
 use crate::reconcile::dereference::Observed;
 use crate::reconcile::gateways::{container, pod_spec};
 use crate::reconcile::validate::Target;
@@ -55,7 +55,7 @@ pub(super) fn build(
     };
     Ok(vec![
         prepare(&service(cluster, gateway, &ports), Mode::Apply)?,
-        prepare(&disruption_budget(cluster), Mode::Apply)?,
+        disruption_budget::gateways(cluster, gateway)?,
         policy,
         deployment,
         foreign::gateway_pod_monitor(cluster),
@@ -121,18 +121,4 @@ fn service(cluster: &ValidatedCluster, gateway: &GatewaySettings, ports: &[Clien
         *target_port = name.clone().map(IntOrString::String);
     }
     service
-}
-
-/// With `maxUnavailable`, even a single gateway does not block a node drain.
-fn disruption_budget(cluster: &ValidatedCluster) -> PodDisruptionBudget {
-    PodDisruptionBudget {
-        metadata: gateway_metadata(cluster),
-        spec: Some(PodDisruptionBudgetSpec {
-            max_unavailable: Some(IntOrString::Int(1)),
-            selector: Some(gateway_selector(&cluster.name)),
-            unhealthy_pod_eviction_policy: Some("AlwaysAllow".into()),
-            ..PodDisruptionBudgetSpec::default()
-        }),
-        status: None,
-    }
 }

@@ -33,7 +33,6 @@ pub(super) fn build(
     cluster: &ValidatedCluster,
     gateway: &GatewaySettings,
     image: &Image,
-    by_zone: bool,
     platform: Platform,
 ) -> PodSpec {
     let (mut volumes, mut mounts) = (Vec::new(), Vec::new());
@@ -43,7 +42,7 @@ pub(super) fn build(
         mounts.extend([mount(CLIENT_TLS, CLIENT_TLS_DIR, true), mount(BROKER_CA, BROKER_CA_DIR, true)]);
     }
     let ports = client_ports(cluster, gateway).into_iter().chain([("http", HTTP_PORT)]);
-    // A variable, because a gateway of 0.1.1 would refuse the flag.
+    // A flag instead of the variable would replace the running gateways.
     let accept_delay = gateway.accept_delay.map(|delay| EnvVar {
         name: "UNDERSTUDY_GATEWAY_ACCEPT_DELAY_MS".into(),
         value: Some(delay.as_millis().to_string()),
@@ -69,7 +68,7 @@ pub(super) fn build(
     let drain_seconds = i64::try_from(gateway.drain_timeout.as_millis().div_ceil(1_000)).unwrap_or(i64::MAX);
     PodSpec {
         termination_grace_period_seconds: Some(drain_seconds.saturating_add(EXIT_SECONDS)),
-        affinity: Some(placement::gateway_affinity(cluster, &gateway.pod_template, by_zone)),
+        affinity: Some(placement::gateway_affinity(cluster, &gateway.pod_template)),
         topology_spread_constraints: Some(vec![placement::gateway_spread_constraint(cluster)]),
         volumes: some_list(volumes.into_iter()),
         ..Workload::Gateway.pod(container, &image.pull_secrets, platform)
