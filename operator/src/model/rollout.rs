@@ -11,6 +11,7 @@ use std::fmt;
 
 use understudy_crds::{Timestamp, ValidatedCluster};
 use understudy_record::ReplicaName;
+use understudy_record::version::ClusterVersion;
 
 /// The state of one pod in the spec.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,6 +73,8 @@ pub(crate) enum RolloutHold {
     AwaitsRestart { pod: ReplicaName },
     /// Replacing the pod would destroy its volume, and no other replica is in sync.
     LastVolume { pod: ReplicaName },
+    /// The standby copies a source at this cluster version, which would refuse a broker of this release.
+    OldSource { pod: ReplicaName, version: ClusterVersion },
     /// An annotation or the maintenance windows forbid a rollout now.
     Suspended { outdated: usize, suspension: Suspension },
 }
@@ -211,6 +214,16 @@ impl RolloutStep {
                 "RollHeld",
                 format!(
                     "replacing {pod} would destroy the last copy of the data, because its claim is deleted: add replicas"
+                ),
+            )),
+            Self::Hold(RolloutHold::OldSource { pod, version }) => Some((
+                "UpgradeNeeded",
+                format!(
+                    "the standby is at version {version}, and would stop following if {pod} were updated: install the \
+                     operator of release {}, and upgrade the standby and its source with it first. If the source is \
+                     already at version {}, delete the pod instead",
+                    ClusterVersion::BRIDGE_RELEASE,
+                    ClusterVersion::OLDEST
                 ),
             )),
             Self::Hold(RolloutHold::Suspended { outdated, suspension }) => Some(suspension.text(outdated)),

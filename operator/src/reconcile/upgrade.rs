@@ -1,4 +1,6 @@
 //! Leaves a running cluster alone if its version is too old for this release's brokers to join it.
+//!
+//! A standby has no Lease. Only its broker knows its version, so the supervisor's rollout holds it back.
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{Api, Client, ResourceExt};

@@ -10,6 +10,7 @@ use kube::api::{Api, DeleteParams, Preconditions};
 use understudy_crds::{Promotion, UpdateStrategy};
 use understudy_election::Register;
 use understudy_record::ReplicaName;
+use understudy_record::version::ClusterVersion;
 
 use self::deletions::Deletions;
 use self::grace::GracePeriods;
@@ -158,18 +159,31 @@ fn include_revoked(
     suspension.filter(|it| *it == Suspension::Paused)
 }
 
-/// Holds back a deletion that others have made harmful, by revoking the primary's access or deleting a claim.
+/// Holds back a deletion that others have made harmful, by revoking the primary's access, deleting a claim or not upgrading
+/// a standby's source.
 fn guarded(cx: &Context, observer: &Observer, pods: &[RolloutPod], step: RolloutStep) -> RolloutStep {
     let RolloutStep::Delete { pod, .. } = &step else { return step };
     let loses_volume: bool = cx.workload().claim_of(cx.cluster(), pod.as_str()).is_some_and(|claim| claim.is_deleting);
     if loses_volume && !pods.iter().any(|other| other.name != *pod && other.in_sync) {
         return RolloutStep::Hold(RolloutHold::LastVolume { pod: pod.clone() });
     }
+    if let Some(version) = old_source(cx, observer, pod) {
+        return RolloutStep::Hold(RolloutHold::OldSource { pod: pod.clone(), version });
+    }
     if pods.iter().any(|it| it.name == *pod && it.in_sync && !it.primary) && is_lease_access_in_doubt(cx, observer) {
         let outdated: usize = pods.iter().filter(|it| it.outdated).count();
         return RolloutStep::Wait { outdated, reason: RolloutWait::LeaseAccess };
     }
     step
+}
+
+/// The version of a standby's copy, if its running build can follow a source at that version and this release's cannot.
+fn old_source(cx: &Context, observer: &Observer, pod: &ReplicaName) -> Option<ClusterVersion> {
+    let status = observer.state().replica(pod)?.live_status(cx.now())?;
+    let has_copy: bool = status.standby.as_ref().is_some_and(|it| it.complete.is_some() && !it.promoted);
+    let version = ClusterVersion::said(status.cluster_version);
+    let is_supported: bool = ClusterVersion::said(status.oldest_version) <= version;
+    (has_copy && is_supported && version < ClusterVersion::OLDEST).then_some(version)
 }
 
 fn health(cx: &Context, observer: &Observer, name: &ReplicaName) -> ReplicaHealth {
