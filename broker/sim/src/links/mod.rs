@@ -48,6 +48,8 @@ pub(crate) struct Links {
     is_disturbed: bool,
     /// Drawn in the first step.
     uses_sessions: Option<bool>,
+    /// The number of sessions that have ended since the shovel at [`REMOVED`] was removed.
+    ends_after_removal: usize,
 }
 
 /// A link with its connections.
@@ -124,6 +126,7 @@ impl Links {
             is_finishing: false,
             is_disturbed: false,
             uses_sessions: None,
+            ends_after_removal: 0,
         }
     }
 
@@ -220,8 +223,10 @@ impl World {
         match (&mut self.links, record) {
             (Some(links), Record::Session(SessionChange::End { .. })) => {
                 links.fragments.note_session_ended();
-                // A shovel that is being removed ends its sessions once its queue is gone.
-                if !links.shovels.get(REMOVED).is_some_and(|it| it.link.is_removed()) {
+                // A shovel that is being removed ends its two sessions once its queue is gone.
+                links.ends_after_removal +=
+                    usize::from(links.shovels.get(REMOVED).is_some_and(|it| it.link.is_removed()));
+                if !(1..=2).contains(&links.ends_after_removal) {
                     links.application.note_session_ended();
                 }
             }
