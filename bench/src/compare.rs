@@ -94,7 +94,6 @@ pub struct Comparison {
 
 /// The rows and sides to measure, and the settings that [`ComparePlan`] lacks.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Selection {
     pub rows: Vec<Row>,
     /// `None` selects every side, and skips the release and NATS if they cannot be installed.

@@ -22,7 +22,7 @@ use self::role_label::RoleLabel;
 const EPOCH_ANNOTATION: &str = "understudy.dev/epoch";
 const PRIMARY: &str = "primary";
 
-/// Set by the operator. They are not flags, because a 0.1.0 broker must be able to ignore them.
+/// Set by the operator.
 const POD_IPS_VARIABLE: &str = "UNDERSTUDY_POD_IPS";
 const POD_UID_VARIABLE: &str = "UNDERSTUDY_POD_UID";
 

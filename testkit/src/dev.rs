@@ -11,7 +11,6 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 /// Dropping it sends SIGTERM and waits, so that the brokers are stopped too.
-#[non_exhaustive]
 pub struct DevProcess {
     pub child: Child,
     lines: mpsc::Receiver<String>,

@@ -10,7 +10,6 @@ use crate::peers::{RABBITMQ, UNDERSTUDY};
 /// A system to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Side {
     /// This build
     Understudy,
@@ -27,7 +26,6 @@ pub enum Side {
 /// A workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Row {
     /// 1 KiB, 500 in flight
     Throughput,

@@ -20,7 +20,6 @@ const SMALL_MESSAGE_BYTES: usize = 100;
 const FILL_BATCH: u64 = 1 << 23;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-#[non_exhaustive]
 pub enum Part {
     /// Compare the publish rate of a stream with that of a queue
     Queue,
@@ -33,7 +32,6 @@ pub enum Part {
 }
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct StreamsPlan {
     pub parts: Vec<Part>,
     /// Message sizes in bytes for [`Part::Queue`] and [`Part::Rabbitmq`].

@@ -49,13 +49,11 @@ impl Name {
         is_open.then(|| ShortStr::try_from(address).ok().filter(is_name).map(|text| Self { text, hint }))?
     }
 
-    /// Also returns the topic that the queue subscribes to, for `TOPIC::QUEUE`. `info` is `None` from an older primary.
-    pub(crate) fn resolve(&self, info: Option<NameInfo>) -> (Address, Option<ShortStr>) {
-        let creates: Option<Hint> = Some(if info.is_some() { Hint::Queue } else { self.hint });
-        let queue = |name: ShortStr| Address::Queue { name, creates };
+    /// Also returns the topic that the queue subscribes to, for `TOPIC::QUEUE`.
+    pub(crate) fn resolve(&self, info: NameInfo) -> (Address, Option<ShortStr>) {
+        let queue = |name: ShortStr| Address::Queue { name, creates: Some(Hint::Queue) };
         let whole =
             |is_topic: bool| if is_topic { Address::Topic(self.text.clone()) } else { queue(self.text.clone()) };
-        let Some(info) = info else { return (whole(self.hint == Hint::Topic), None) };
         let is_queue: bool = info.is_queue && self.hint != Hint::Topic;
         let is_topic: bool = self.hint != Hint::Queue && (info.is_declared_topic || info.has_subscribers && !is_queue);
         let part = |text: &str| ShortStr::try_from(text).ok().filter(is_name);

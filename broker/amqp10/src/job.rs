@@ -35,7 +35,7 @@ pub(crate) struct Report {
     pub(crate) error: Option<Error>,
     pub(crate) declared: Option<ShortStr>,
     pub(crate) queue: Option<QueueInfo>,
-    pub(crate) name: Option<NameInfo>,
+    pub(crate) name: NameInfo,
     /// A lookup has found nothing.
     pub(crate) was_missing: bool,
     /// The messages that were purged or deleted.
@@ -62,7 +62,6 @@ impl Step {
         Self::Call(CONTROL, method.into())
     }
 
-    /// It fails only at an older primary, which reports no [`Report::name`].
     pub(crate) fn describe(name: &Name) -> Self {
         Self::call(Extension::DescribeName { name: name.text.clone() })
     }
@@ -146,7 +145,7 @@ impl<T> Jobs<T> {
         let Some(step) = self.take_step(channel) else { return };
         match (answer, step) {
             (Answer::Queue(info), _) => self.report.queue = Some(info),
-            (Answer::Name(info), _) => self.report.name = Some(info),
+            (Answer::Name(info), _) => self.report.name = info,
             (Answer::Refused { code, text }, _) => self.report.error = Some(of_reply(code, &text)),
             (Answer::Found { wall_ms }, _) => self.report.wall_ms = wall_ms,
             (Answer::Bindings(bindings), _) => self.report.bindings = bindings,

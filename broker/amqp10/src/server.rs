@@ -10,7 +10,6 @@ use crate::codec::frame::{AMQP_HEADER, SASL_HEADER};
 
 /// What a connection's first bytes ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Protocol {
     Amqp10,
     /// AMQP 0-9-1, or something that its server refuses.

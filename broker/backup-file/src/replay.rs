@@ -24,7 +24,6 @@ pub struct Summary {
 
 /// A [`Summary`], and the cluster's place in a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Contents {
     pub summary: Summary,
     /// What the cluster has stored about its group, as JSON. `None` outside a group.

@@ -73,7 +73,6 @@ impl Departure {
 
 /// The number of messages that have left for one reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DepartureCount {
     /// `consumed`, `forwarded` to another queue, `discarded` by a rule or an administrator, or `lost`.
     pub outcome: &'static str,
@@ -83,7 +82,6 @@ pub struct DepartureCount {
 
 /// The messages of one queue since this primary's promotion, or since its virtual host arrived in this set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Balance {
     /// Those that it held at that time.
     pub inherited: u64,

@@ -4,7 +4,6 @@ use understudy_record::ShortStr;
 use understudy_record::branch::{Decision, Xid};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BranchDescription {
     pub vhost: ShortStr,
     pub xid: Xid,
@@ -21,7 +20,6 @@ pub struct BranchDescription {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BranchFigures {
     pub in_doubt: usize,
     pub heuristic: usize,

@@ -32,7 +32,6 @@ impl AutoDeleteGrace {
 
 /// The state of the fullest disk in the in-sync set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DiskLevel {
     Normal,
     /// Streams are not packed, annotations are ignored, and other state may grow only a little.

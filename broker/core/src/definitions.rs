@@ -48,7 +48,6 @@ pub struct Definitions {
 
 /// Some definitions of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DefinitionSelection {
     pub kind: DefinitionKind,
     /// Only this virtual host, or what belongs to it.
@@ -58,7 +57,6 @@ pub struct DefinitionSelection {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DefinitionKind {
     /// With their limits and default queue types.
     Vhosts,

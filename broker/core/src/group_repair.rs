@@ -6,7 +6,6 @@ use crate::transfer::Assignment;
 
 /// Carried out by [`AdminCommand::RepairGroup`](crate::AdminCommand::RepairGroup).
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum GroupRepair {
     /// Closes all connections, and refuses clients and moves until [`Self::Resume`]. This is not logged, so each new primary
     /// must be suspended again.

@@ -33,7 +33,6 @@ pub struct Traffic {
 
 /// The deliveries in [`Traffic`], by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DeliveryCounts {
     /// To consumers that acknowledge, and to the others.
     pub delivered: u64,
@@ -48,7 +47,6 @@ pub struct DeliveryCounts {
 
 /// What clients have done since this primary's promotion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Activity {
     pub connections_opened: u64,
     pub connections_closed: u64,
@@ -80,7 +78,6 @@ impl Activity {
 
 /// The numbers of objects that a request may have to list. Bindings include some that are deleted and not yet freed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ObjectCounts {
     pub queues: usize,
     pub exchanges: usize,
@@ -164,7 +161,6 @@ pub struct QueueFigures {
 
 /// What a queue or a delayed-message exchange holds, and who uses it. Deleting it destroys all these messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Contents {
     /// All messages of a stream.
     pub ready: u64,
@@ -191,7 +187,6 @@ pub struct Contents {
 
 /// The ordering keys of a queue, as far as consumers have needed its messages to be examined.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeyFigures {
     pub is_serial: bool,
     /// The keys with ready messages that no consumer may take now.
@@ -203,7 +198,6 @@ pub struct KeyFigures {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BlockedKey {
     /// As the publisher sent it, unescaped and possibly shortened.
     pub name: String,
@@ -214,7 +208,6 @@ pub struct BlockedKey {
 
 /// A delayed-message exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DelayFigures {
     pub vhost: ShortStr,
     pub exchange: ShortStr,
@@ -226,7 +219,6 @@ pub struct DelayFigures {
 
 /// A deletion or a purge, for the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RemovalEntry {
     /// `None`: a rule has caused it, or a command whose user has an entry of its own.
     pub user: Option<String>,
@@ -236,7 +228,6 @@ pub struct RemovalEntry {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StreamFigures {
     /// Equals `next_offset` if the stream is empty.
     pub first_offset: u64,

@@ -43,7 +43,6 @@ pub(crate) const SHARE_FACTOR: u64 = 4;
 
 /// The estimated memory of a virtual host, in bytes. Message bodies are cached separately, and are not included.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemoryUse {
     /// The entries of queued, delayed and retained messages, and of streams.
     pub messages: u64,
@@ -112,7 +111,6 @@ impl MemoryUse {
 
 /// A virtual host whose publishers must wait, because it has used its share of memory or reached a quota.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct VhostBlock {
     /// The cause and the remedy, as of the start of the block.
     pub reason: String,

@@ -10,7 +10,6 @@ use crate::spread_object::SpreadObject;
 
 /// What the group must do before a client's command goes to the core.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SpreadStep {
     /// Add an object to every set.
     Add(AdminCommand),
@@ -30,7 +29,6 @@ pub enum SpreadStep {
 
 /// How a temporary queue ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueueLifetime {
     pub is_exclusive: bool,
     pub auto_delete: bool,
@@ -40,7 +38,6 @@ pub struct QueueLifetime {
 
 /// One set's use of a temporary queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum FragmentUse {
     /// It has the queue's owner, a consumer, a consumer that may return, or pending dead letters.
     Busy,
@@ -52,7 +49,6 @@ pub enum FragmentUse {
 
 /// What another set can ask about a fragment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FragmentCounts {
     pub ready: u64,
     /// Without the links of other sets.

@@ -9,7 +9,6 @@ use crate::definitions::BindingDefinition;
 
 /// A queue, an exchange or a binding of a spread virtual host.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SpreadObject {
     Queue { vhost: ShortStr, name: ShortStr },
     Exchange { vhost: ShortStr, name: ShortStr },

@@ -9,7 +9,6 @@ use crate::uses::Uses;
 use crate::{Catalog, Configuration, GroupState, History, Report, Stamp};
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Request {
     /// Absent if the set has it already, or must not get it yet.
     pub catalog: Option<Arc<Catalog>>,
@@ -34,7 +33,6 @@ pub struct Directions {
 }
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Reply {
     pub report: Report,
     /// `None` from the first set.

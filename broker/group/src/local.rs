@@ -23,7 +23,6 @@ pub struct Tenure {
 
 /// One set at one position of its log.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Local {
     pub tenure: Tenure,
     pub index: u64,

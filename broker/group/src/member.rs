@@ -45,7 +45,6 @@ enum Stage {
 
 /// The caller carries out the commands, waits for their commit, and passes the refusals to the next call.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Step {
     pub commands: Vec<AdminCommand>,
     /// The next call is [`Receipt::finish`], and not [`Receipt::step`].

@@ -11,7 +11,6 @@ pub(crate) const IS_RECOVERING: &str =
 
 /// A change to one virtual host in one set.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PlacementChange {
     MoveTo(String),
     CancelMove,

@@ -3,7 +3,6 @@
 
 /// A deliberate bug. Each comment describes the faulty behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum GroupVariant {
     /// Rule 12: a set that has lost data serves clients and continues its move before its review.
     ServeBeforeReview,

@@ -20,7 +20,6 @@ pub(crate) enum StoredFile {
 
 /// The condition of a store. The totals count from its opening.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DamageReport {
     /// Files that are damaged now.
     pub files: u64,

@@ -6,7 +6,6 @@ use std::io;
 use std::path::Path;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Mark {
     /// The replica stays out of its cluster.
     Fenced,

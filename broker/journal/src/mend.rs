@@ -33,7 +33,6 @@ pub struct DamagedStore {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Means {
     /// Takes copies from peers, and passes damage that the checkpoint covers.
     Verified,
@@ -43,7 +42,6 @@ pub enum Means {
 
 /// What an attempt has achieved, and what is known of the damage that stopped it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Mended {
     /// Places that were written again.
     pub restored: usize,

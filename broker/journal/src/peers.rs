@@ -7,7 +7,6 @@ use understudy_record::{Frame, Index, LogId, Position, Rope};
 pub(crate) const MAX_WANTED_MESSAGES: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CopyRequest {
     /// The messages that were published at these ascending positions, each as a record or as a snapshot piece.
     Messages { log: LogId, positions: Vec<Position> },

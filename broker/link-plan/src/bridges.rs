@@ -15,7 +15,6 @@ use crate::fingerprint;
 pub const MARKER: &str = "x-bridge-drain";
 
 /// The bridge exchange for the bindings of one queue to one proxy exchange. It may not exist yet.
-#[non_exhaustive]
 pub struct Inlet {
     pub name: ShortStr,
     /// The bridge has a binding, and therefore a link and a queue at the upstream.
@@ -27,7 +26,6 @@ pub struct Inlet {
 }
 
 /// The next cleanup step for a bridge queue that was unbound, or whose proxy is gone.
-#[non_exhaustive]
 pub enum Tidying {
     /// The queue is empty, and its link must stop before it can be deleted.
     StopLink,

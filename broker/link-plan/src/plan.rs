@@ -14,7 +14,6 @@ pub(crate) const PAUSED: &str = "it was imported stopped, or set in the cluster 
      cluster name; run `understudy link resume`";
 
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Plan {
     pub links: BTreeMap<LinkId, Wanted>,
     /// The virtual hosts that another set owns or is taking over. Their links' queues are kept for that set.
@@ -32,7 +31,6 @@ pub struct Plan {
 }
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Wanted {
     pub setup: Setup,
     /// The bindings of the link's own queue. They can change without restarting the link.
@@ -45,7 +43,6 @@ pub struct Wanted {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct Setup {
     /// The URIs of the source and of the destination.
     pub uris: [Vec<Uri>; 2],

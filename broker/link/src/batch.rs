@@ -15,7 +15,6 @@ pub struct Batch {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RequestFailure {
     /// A method named a queue or an exchange that does not exist.
     #[error("{0}")]

@@ -4,7 +4,6 @@ use crate::spec::{Kind, Limit, LinkSpec};
 
 /// What a shovel passes on to its successor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Progress {
     /// How many messages it moves in all, once that is known.
     pub limit: Option<u64>,

@@ -14,7 +14,6 @@ const COUNT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What becomes of a link's own queue once it is unbound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Removal {
     /// Its messages are moved, and it is deleted.
     Drain,

@@ -12,7 +12,7 @@ use understudy_core::Account;
 use crate::error::{ApiError, Result};
 use crate::request::budget::Reservation;
 use crate::request::call::Call;
-use crate::request::context::{ApiContext, Options, Settings};
+use crate::request::context::{ApiContext, Settings};
 use crate::request::load::{Growth, Load};
 use crate::request::logins::Logins;
 use crate::request::warnings::Warnings;
@@ -55,18 +55,7 @@ impl Api {
         settings: Settings,
         connections: Arc<Connections>,
     ) -> Arc<Self> {
-        Self::start_with(host, sets, replica, settings, connections, Options::default())
-    }
-
-    pub fn start_with(
-        host: Box<dyn Host>,
-        sets: Box<dyn Sets>,
-        replica: Replica,
-        settings: Settings,
-        connections: Arc<Connections>,
-        options: Options,
-    ) -> Arc<Self> {
-        let context = Arc::new(ApiContext::new(host, replica, settings, connections, options));
+        let context = Arc::new(ApiContext::new(host, replica, settings, connections));
         let (checker, sampler) = (context.clone(), context.clone());
         tokio::spawn(async move { checker.monitor().keep_up(checker.host(), checker.primary()).await });
         tokio::spawn(async move { sampler.statistics().keep_up(sampler.primary()).await });

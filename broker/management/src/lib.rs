@@ -26,7 +26,7 @@ pub use api::{Api, MAX_BODY_BYTES, StatisticsPull};
 pub use console::console_file;
 pub use error::ApiError;
 pub use request::budget::{Reservation, Turns};
-pub use request::context::{Options, Settings};
+pub use request::context::Settings;
 pub use request::held::with_permit;
 pub use response::Response;
 pub use routes::route_list;

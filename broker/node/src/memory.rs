@@ -31,7 +31,6 @@ const MESSAGE_OVERHEAD_BYTES: u64 = 512;
 
 /// The allowances that follow from a memory limit, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemoryPlan {
     /// The program and the uncommitted records. No virtual host is charged for it.
     pub reserve: u64,
@@ -75,7 +74,6 @@ impl MemoryPlan {
 
 /// What the core holds, in bytes.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct MemoryReport {
     /// Omits the virtual hosts that hold nothing.
     pub vhosts: BTreeMap<ShortStr, MemoryUse>,

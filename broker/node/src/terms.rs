@@ -9,7 +9,6 @@ use crate::Shared;
 
 /// The start of one primary's term.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TermStart {
     pub epoch: Epoch,
     pub primary: ReplicaName,

@@ -1,10 +1,11 @@
-//! The gRPC messages and services, generated from the files in `proto/`, and the reading of a broker's status and of
-//! its alarms, which three parties share. Otherwise wire types only: each side turns them into its own at the edge.
+//! The gRPC messages and services, generated from the files in `proto/`, and what three parties share: a broker's flags,
+//! and the reading of its status and alarms. Otherwise wire types only: each side turns them into its own at the edge.
 
 mod alarms;
 mod caller;
 mod codec;
 mod definitions;
+pub mod launch;
 mod said;
 mod seal_claim;
 

@@ -19,7 +19,6 @@ const WITH_SUMMARY: u8 = 2;
 
 /// What selectors need and the AMQP 0-9-1 properties lack. A missing value is zero or empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Summary<'a> {
     /// A hash of the publisher's container ID. Only messages to `amq.topic` have it.
     pub origin: u64,

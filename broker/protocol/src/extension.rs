@@ -16,7 +16,7 @@ pub const PROXIES_CAPABILITY: &str = "understudy.session-proxies";
 /// The client property of a connection that the primary passes on to the named upstream of its proxies.
 pub const UPSTREAM_PROPERTY: &str = "understudy.upstream";
 
-/// The client property of a session that understands [`Answer::RolledBack`]. An older primary ignores it, and closes the channel.
+/// The client property of a session that understands [`Answer::RolledBack`]. Otherwise the primary closes the channel.
 pub const ROLLBACKS_PROPERTY: &str = "understudy.rollbacks";
 
 /// The prefix of the generated names of durable queues that nothing deletes automatically. Other generated names are those of
@@ -54,7 +54,6 @@ pub const CLIENT_ID_PROPERTY: &str = "sole_container_id";
 const CREDIT_ARGUMENT: &str = "x-understudy-credit";
 
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Extension {
     /// Describes a link, or else the client, for the management API. Empty properties remove a link. The session repeats
     /// the descriptions after a resume.
@@ -63,9 +62,9 @@ pub enum Extension {
     Credit { consumer_tag: ShortStr, credit: Credit },
     /// Returns messages as if they had not been delivered, even during a transaction.
     Release { tags: Vec<DeliveryTag> },
-    /// A release that the application has asked for, which delayed retry may defer. An older broker only releases them.
+    /// A release that the application has asked for, which delayed retry may defer.
     Decline { tags: Vec<DeliveryTag> },
-    /// Sets headers of these unsettled deliveries' messages at once, even during a transaction. An older broker ignores it.
+    /// Sets headers of these unsettled deliveries' messages at once, even during a transaction.
     Annotate { tags: Vec<DeliveryTag>, headers: FieldTable },
     /// The session reports the channel's returned publishes as `basic.nack` with `requeue`. The broker never sees this.
     NackReturns,
@@ -78,10 +77,10 @@ pub enum Extension {
     FindBindings { source: ShortStr, destination: ShortStr, to_queue: bool, key: ShortStr },
     /// Answered by [`Answer::Queue`] or [`Answer::Missing`].
     DescribeQueue { queue: ShortStr },
-    /// Answered by [`Answer::Name`]. An older broker takes it for [`Self::DescribeQueue`].
+    /// Answered by [`Answer::Name`].
     DescribeName { name: ShortStr },
     /// Follows an [`Self::Identify`] with this [`CLIENT_ID_PROPERTY`]. Answered by [`Answer::Refused`] if another connection has
-    /// the ID, and otherwise by [`Answer::Missing`]. An older broker takes it for [`Self::DescribeQueue`].
+    /// the ID, and otherwise by [`Answer::Missing`].
     ClaimClientId { id: ShortStr },
     /// Answered by [`Answer::Xa`], except for a start.
     Xa(XaRequest),
@@ -101,7 +100,6 @@ pub enum Extension {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Answer {
     /// With the primary's time, in Unix milliseconds.
     Found {
@@ -147,7 +145,6 @@ pub struct Credit {
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct QueueInfo {
     pub durable: bool,
     pub exclusive: bool,
@@ -159,7 +156,6 @@ pub struct QueueInfo {
 
 /// What a plain AMQP 1.0 address may stand for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct NameInfo {
     pub is_queue: bool,
     /// A policy declares it a topic.

@@ -27,7 +27,6 @@ pub fn offer_receipts(properties: FieldTable) -> FieldTable {
 
 /// Names one of the two sessions of a link, in place of a secret. A later link finds it by the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PullSession {
     /// The session publishes the pulled messages. Otherwise it consumes them.
     pub is_destination: bool,

@@ -13,7 +13,6 @@ const END: u8 = 2;
 
 /// One outcome of a relocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Relocation {
     /// Deliveries, each with its ID at the source and at the target.
     Deliveries(Vec<(DeliveryId, DeliveryId)>),

@@ -29,7 +29,6 @@ const NAMED_BIT: u64 = 1 << 62;
 
 /// Where a consumer asks to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StreamStart {
     First,
     Last,
@@ -92,7 +91,6 @@ pub const fn offset_of_index(index: Index) -> Option<u64> {
 
 /// A reader's next message is the first that has at least this offset and this arrival time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ReaderPosition {
     pub offset: u64,
     pub time_ms: u64,

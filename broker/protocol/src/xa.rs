@@ -9,7 +9,6 @@ pub const RECOVERED_PER_ANSWER: usize = 256;
 
 /// Each but `Start` gets an [`XaAnswer`], which promises as much as a publisher confirm.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum XaRequest {
     /// Makes the channel's open transaction a branch. A timeout of 0 selects the default.
     Start {
@@ -35,7 +34,6 @@ pub enum XaRequest {
 
 /// The values are XA's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum XaCode {
     Ok = 0,
     /// The branch was empty, and needs no decision.
@@ -52,7 +50,6 @@ pub enum XaCode {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct XaAnswer {
     pub code: XaCode,
     /// The cause and remedy of a refusal. A resume can leave it empty.

@@ -19,7 +19,6 @@ pub struct Xid {
 
 /// A change to the table of branches, as a record or a snapshot piece.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum BranchRecord {
     /// Belongs to the next [`Self::Add`]. The start of an epoch drops it.
     Message {
@@ -37,7 +36,6 @@ pub enum BranchRecord {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BranchSpec {
     pub vhost: VhostId,
     pub xid: Xid,
@@ -57,7 +55,6 @@ pub enum Decision {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SettlementKind {
     Acknowledge = 1,
     Reject = 2,

@@ -31,7 +31,6 @@ const RECORDS: u32 = 1;
 const CONTROL: u32 = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Packet {
     /// Without frames, it is a heartbeat.
     Records {
@@ -44,7 +43,6 @@ pub enum Packet {
 
 /// The stream cannot be used after any of these.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum PacketError {
     #[error("unknown packet kind {0}")]
     Kind(u32),

@@ -3,7 +3,6 @@
 use crate::ParameterSpec;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Quota {
     /// Bounds the estimated memory of the replicated state.
     Memory,

@@ -4,7 +4,6 @@ use crate::StoreId;
 
 /// What a request to seal or unseal does about the [claim](crate::Record::SealClaimant) on the seal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SealClaim {
     /// The standby with this store is about to be promoted. Refused if another one has the claim.
     Take(StoreId),

@@ -10,7 +10,6 @@ use crate::{Index, Message, QueueId, RecordError, ShortStr};
 
 /// A change to one stream, as a record or a snapshot piece.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StreamRecord {
     pub queue: QueueId,
     /// It takes effect with the next [`Transaction`](crate::Record::Transaction). The start of an epoch drops it.
@@ -19,7 +18,6 @@ pub struct StreamRecord {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StreamChange {
     /// Adds blocks to the directory. Each replaces those that have any of its offsets.
     Blocks(Vec<StreamBlock>),
@@ -31,7 +29,6 @@ pub enum StreamChange {
 
 /// An entry of a stream's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StreamBlock {
     /// The stored message.
     pub index: Index,
@@ -43,7 +40,6 @@ pub struct StreamBlock {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoredOffset {
     /// Where the next subscription starts.
     pub next: u64,

@@ -40,7 +40,6 @@ impl BrokerId {
 
 /// What a session hands over when it learns that its virtual host has proxies.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Unrouted {
     /// Every proxy's name starts with one of these.
     pub prefixes: Vec<ShortStr>,
@@ -49,7 +48,6 @@ pub struct Unrouted {
 }
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Output {
     /// The request may name a queue or an exchange. Its channel waits for [`Switch::forward`] or [`Switch::refuse`].
     Route(ChannelId, Request),

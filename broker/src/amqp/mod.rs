@@ -42,7 +42,7 @@ use crate::auth::{Authenticator, FailureLog, Peer};
 use crate::config::{Config, Mechanism};
 use crate::group::Group;
 use crate::handle::CoreHandle;
-use crate::links::{self, CutGate, Unbinds};
+use crate::links::{self, Unbinds};
 use crate::metrics::Metrics;
 use crate::peers::{AddressBook, RelayTarget};
 use crate::tunnel::Tunnel;
@@ -89,7 +89,6 @@ pub(crate) struct Amqp {
     uploads: Arc<AtomicUsize>,
     /// What has passed an alarm, on all connections together.
     in_transit: Arc<transit::TransitTotal>,
-    cut_gate: Arc<CutGate>,
     unbinds: Arc<Unbinds>,
     successions: Arc<links::Successions>,
     memory: Arc<MemoryAccount>,
@@ -110,7 +109,6 @@ impl Amqp {
             next_connection: AtomicU64::new(1),
             uploads: Arc::default(),
             in_transit: Arc::default(),
-            cut_gate: Arc::default(),
             unbinds: Arc::default(),
             successions: Arc::default(),
             relay_windows: RelayWindows::new(memory.clone()),
@@ -135,7 +133,6 @@ impl Amqp {
             group: self.group.clone(),
             local: self.clone(),
             credentials_dir: self.config.links.credentials_dir.clone(),
-            cut_gate: self.cut_gate.clone(),
             unbinds: self.unbinds.clone(),
             successions: self.successions.clone(),
             memory: self.memory.clone(),

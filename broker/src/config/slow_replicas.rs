@@ -1,5 +1,5 @@
 //! `--slow-replicas`, and the file that overrides it. A slow backup holds up rolling updates, so a change must need none.
-//! It is not a line of the settings file, because earlier releases refuse unknown lines.
+//! It is not a line of the settings file, because brokers of 0.3.0 refuse unknown lines.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read};

@@ -12,7 +12,7 @@ use understudy_proto::disaster_recovery_server::DisasterRecovery;
 
 use crate::config::Config;
 use crate::handle::CoreHandle;
-use crate::links::Links;
+use crate::links::{Links, Reason};
 use crate::metrics::ReplicationBytes;
 use crate::peers::{Dialer, Download, FileEnd, ReplicaService, Route, Source, convert};
 
@@ -78,7 +78,7 @@ impl DisasterRecovery for DisasterRecoveryService {
         }
         log_request(&request, if *sealed { "sealing" } else { "unsealing" });
         let was_sealed = self.core.shared().remote().is_sealed;
-        let _pause = if *sealed { Some(self.links.pause().await) } else { None };
+        let _pause = if *sealed { Some(self.links.pause(Reason::Seal).await) } else { None };
         let position = self.core.seal(*sealed, claim).await?;
         Ok(Response::new(wire::SealReply { position: Some(convert::position_to_wire(position)), was_sealed }))
     }

@@ -15,7 +15,7 @@ use understudy_proto::{self as wire, CutStep};
 
 use super::DisasterRecoveryService;
 use crate::handle::{CoreHandle, RequestError};
-use crate::links::Links;
+use crate::links::{Links, Paused, Reason};
 use crate::peers::FileEnd;
 
 /// The longest pause of links. Other sets keep the messages in transit for twice as long.
@@ -91,10 +91,10 @@ impl Cut {
         let id = tokio::time::timeout(PAUSE_LIMIT, self.expect(CutStep::Pause)).await.map_err(late)??;
         let end = self.files.lock().get(&id).and_then(Weak::upgrade).filter(|end| end.is_possible());
         let end = end.ok_or_else(|| Status::not_found("this broker has no such file with a complete snapshot"))?;
-        let (pause, others) = tokio::join!(self.links.pause_pulls(), self.links.pause_others());
+        let pause: Paused = self.links.pause(Reason::Backup).await;
         // Another backup may have begun the pause.
         tokio::time::timeout_at(pause.began() + PAUSE_LIMIT, self.end_file(&end)).await.map_err(late)??;
-        drop((pause, others));
+        drop(pause);
         let uncommitted = |_| Status::unavailable(format!("no record was committed within {COMMIT_TIMEOUT:?}"));
         tokio::time::timeout(COMMIT_TIMEOUT, self.core.commit_barrier()).await.map_err(uncommitted)??;
         if self.core.shared().status.borrow().epoch != epoch {

@@ -100,7 +100,6 @@ impl Group {
                 PlacementChange::Discard => {
                     return client.resolve(wire::CopyResolution { to, vhost, keep: None }).await;
                 }
-                _ => return Err(Status::unimplemented("this change cannot be sent")),
             });
             client.place(wire::PlacementChange { to, vhost, action }).await
         };

@@ -15,7 +15,6 @@ mod coordinator;
 mod declarations;
 mod definitions;
 mod exchange;
-mod link_hold;
 mod member;
 mod metrics;
 mod policies;
@@ -40,8 +39,6 @@ use understudy_journal::LogReader;
 
 use self::board::Board;
 use self::channels::Channels;
-use self::link_hold::LinkHold;
-pub(crate) use self::link_hold::RemoteLink;
 pub(crate) use self::metrics::GroupMetrics;
 pub(crate) use self::room::OfferService;
 pub(crate) use self::service::CatalogService;
@@ -49,6 +46,7 @@ pub(crate) use self::transfer::TransferService;
 pub(crate) use self::view::View;
 use crate::admin::LocalNode;
 use crate::handle::RequestError;
+use crate::links::Gate;
 use crate::peers::Tls;
 
 /// Exists in every broker, and is inert without `--group-set`.
@@ -67,7 +65,7 @@ pub(crate) struct Group {
     policy_changes: Mutex<()>,
     applied: watch::Sender<Arc<Applied>>,
     board: Board,
-    link_hold: LinkHold,
+    link_gate: Arc<Gate>,
     /// Set once the log is open.
     log: OnceLock<LogReader>,
 }
@@ -92,13 +90,13 @@ impl Group {
             policy_changes: Mutex::default(),
             applied: watch::Sender::default(),
             board: Board::default(),
-            link_hold: LinkHold::default(),
+            link_gate: Arc::default(),
             log: OnceLock::new(),
         })
     }
 
-    pub(crate) fn link_hold(&self) -> &LinkHold {
-        &self.link_hold
+    pub(crate) fn link_gate(&self) -> &Arc<Gate> {
+        &self.link_gate
     }
 
     /// Starts the tasks that work while this replica is the primary.

@@ -41,7 +41,6 @@ impl Group {
             GroupResolution::Recover => self.force_recovery().await,
             GroupResolution::Keep { vhost, set } => self.resolve(&vhost, &set, true).await,
             GroupResolution::Discard { vhost, set } => self.resolve(&vhost, &set, false).await,
-            _ => Err(ApiError::bad_request("this broker does not know the request")),
         }
     }
 

@@ -16,7 +16,7 @@ use understudy_proto::{self as wire, TransferKind};
 use understudy_record::{Body, Index, MAX_BODY_BYTES, MAX_META_BYTES, QueueId, Record, ShortStr};
 
 use super::Group;
-use super::link_hold::Held;
+use crate::links::{Paused, Reason};
 use crate::peers::MAX_MESSAGE_BYTES;
 
 /// The delay after the first failed attempt. It doubles after each failure, up to the maximum.
@@ -117,12 +117,12 @@ struct Failure {
 /// Sends steps until the move is complete or cancelled, or one fails.
 async fn run_attempt(group: &Group, log: &LogReader) -> Result<(), Failure> {
     let (mut answer, mut phase): (Option<TransferAnswer>, _) = (None, MovePhase::Copying);
-    let mut held_links: Option<Held<'_>> = None;
+    let mut held_links: Option<Paused> = None;
     loop {
         if held_links.is_none()
             && let Some(vhost) = group.node.core().inspect(Core::vhost_about_to_pause).await.flatten()
         {
-            held_links = Some(group.link_hold().request(vhost).await);
+            held_links = Some(group.link_gate().pause(Reason::Move(vhost)).await);
         }
         let outgoing = match group.node.core().ask(|reply| ControlEvent::AdvanceTransfer(answer.take(), reply)).await {
             Ok(Some(outgoing)) => outgoing,

@@ -11,6 +11,7 @@ use understudy_link::{Binding, Kind, Limit, Progress, Removal, Status};
 use understudy_management::{LinkId, LinkReport, LinkState};
 use understudy_record::ShortStr;
 
+use super::gate::Presence;
 use super::task::Control;
 use super::unbinds::Unbind;
 use understudy_link_plan::{Setup, ShovelRun, Wanted};
@@ -24,12 +25,21 @@ pub(super) struct Entry {
     control: watch::Sender<Control>,
     status: watch::Receiver<Status>,
     /// `None` if the link has not started, or has ended.
-    task: Option<JoinHandle<bool>>,
+    task: Option<(JoinHandle<bool>, Presence)>,
+    pausing: Pausing,
     /// The link has reached its message limit, or removed its own queue.
     is_complete: bool,
     since: SystemTime,
     /// A bridge's earlier binding lists, each with the routing keys that the next list removed.
     superseded: Vec<(Weak<Vec<Binding>>, Vec<ShortStr>)>,
+}
+
+/// What a pause has done to a link.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pausing {
+    No,
+    Stopping,
+    Ended,
 }
 
 impl Entry {
@@ -49,6 +59,7 @@ impl Entry {
             control: watch::Sender::new(Control { bindings, removal, awaits_limit, ..Control::default() }),
             status: watch::channel(Status::default()).1,
             task: None,
+            pausing: Pausing::No,
             is_complete: false,
             since: SystemTime::now(),
             superseded: Vec::new(),
@@ -62,13 +73,35 @@ impl Entry {
     }
 
     /// Starts the link's task, which returns whether the link is complete.
-    pub(super) fn spawn<F>(&mut self, task: impl FnOnce(watch::Receiver<Control>, watch::Sender<Status>) -> F)
-    where
+    pub(super) fn spawn<F>(
+        &mut self,
+        presence: Presence,
+        task: impl FnOnce(watch::Receiver<Control>, watch::Sender<Status>) -> F,
+    ) where
         F: Future<Output = bool> + Send + 'static,
     {
         let reporter;
         (reporter, self.status) = watch::channel(Status::default());
-        self.task = Some(tokio::spawn(task(self.control.subscribe(), reporter)));
+        self.task = Some((tokio::spawn(task(self.control.subscribe(), reporter)), presence));
+        self.follow_pauses();
+    }
+
+    pub(super) fn follow_pauses(&mut self) {
+        if self.pausing == Pausing::No && self.task.as_ref().is_some_and(|(_, presence)| presence.must_leave()) {
+            self.pausing = Pausing::Stopping;
+            self.stop(false);
+        }
+    }
+
+    pub(super) fn note_ended_by_pause(&mut self) -> bool {
+        if self.pausing == Pausing::Stopping && self.task.as_ref().is_none_or(|(task, _)| task.is_finished()) {
+            self.pausing = Pausing::Ended;
+        }
+        self.pausing == Pausing::Ended
+    }
+
+    pub(super) fn pausing(&self) -> Pausing {
+        self.pausing
     }
 
     pub(super) fn set_problem(&mut self, problem: String) {
@@ -77,7 +110,7 @@ impl Entry {
 
     /// Returns `true` exactly once, after the task has ended.
     pub(super) fn poll_end(&mut self) -> bool {
-        let outcome = self.task.take_if(|task| task.is_finished()).and_then(FutureExt::now_or_never);
+        let outcome = self.task.take_if(|(task, _)| task.is_finished()).and_then(|(task, _)| task.now_or_never());
         outcome.map(|outcome| self.is_complete = matches!(outcome, Ok(true))).is_some()
     }
 
@@ -99,10 +132,6 @@ impl Entry {
 
     pub(super) fn has_task(&self) -> bool {
         self.task.is_some()
-    }
-
-    pub(super) fn is_running(&self) -> bool {
-        self.task.as_ref().is_some_and(|task| !task.is_finished())
     }
 
     pub(super) fn is_complete(&self) -> bool {

@@ -11,14 +11,14 @@ use futures::FutureExt;
 use tokio::sync::watch;
 use understudy_core::{Core, FragmentDemand};
 use understudy_group::SetState;
-use understudy_link::{Demand, LinkSpec, Reading, Status};
+use understudy_link::{Demand, LinkSpec, Pause, Reading, Status};
 use understudy_management::{LinkId, LinkKind, LinkReport, LinkState};
 use understudy_record::{QueueId, ShortStr, VhostRole};
 
 use super::Host;
 use super::LinkMetrics;
 use super::backlogs::{Fragment, Survey};
-use super::pull_gate::{PullGate, PullPause};
+use super::gate::{Party, Pauses, Presence};
 use super::task::{Address, Control, Task};
 
 /// How often the demand is read. An idle consumer waits up to this long for a message from another set.
@@ -42,7 +42,6 @@ pub(super) struct Fragments {
     host: Arc<Host>,
     metrics: LinkMetrics,
     entries: Mutex<Entries>,
-    gate: PullGate,
 }
 
 struct Entry {
@@ -66,7 +65,7 @@ struct Pull<'a> {
 
 impl Fragments {
     pub(super) fn new(host: Arc<Host>, metrics: LinkMetrics) -> Self {
-        Self { host, metrics, entries: Mutex::default(), gate: PullGate::default() }
+        Self { host, metrics, entries: Mutex::default() }
     }
 
     pub(super) fn reports(&self) -> Vec<LinkReport> {
@@ -106,15 +105,13 @@ impl Fragments {
         self.entries().clear();
     }
 
-    /// Stops all links, and drops those that have not finished their messages in `timeout`.
-    pub(super) async fn pause(&self, timeout: Duration) -> PullPause {
-        let stop_links = async {
-            self.entries().values().for_each(Entry::stop);
-            tokio::time::sleep(timeout).await;
-            tracing::warn!("interrupting the pulls that have not finished, for a backup of the group");
+    /// Stops all links during a pause, and drops those that a backup no longer waits for.
+    pub(super) fn follow(&self, pauses: &Pauses) {
+        if pauses.of_running_links() == Pause::Frozen {
             self.clear();
-        };
-        self.gate.pause(stop_links).await
+        } else if pauses.exclude(&Party::Pull) {
+            self.entries().values().for_each(Entry::stop);
+        }
     }
 
     /// Runs until this replica can no longer run links.
@@ -232,7 +229,7 @@ impl Fragments {
 
     /// `None` during a pause.
     fn start_link(&self, Pull { into: Fragment { vhost, name, .. }, from, .. }: &Pull<'_>) -> Option<Entry> {
-        let admission = self.gate.admit()?;
+        let presence: Presence = Some(self.host.gate().enter(Party::Pull)).filter(|it| !it.must_leave())?;
         // The name of a reply queue is the secret that addresses it.
         let is_for_replies = name.as_bytes().starts_with(REPLY_TO.as_bytes());
         let shown = if is_for_replies { ShortStr::from_static(REPLY_TO) } else { name.clone() };
@@ -243,7 +240,7 @@ impl Fragments {
             Task::new(self.host.clone(), id.clone(), LinkSpec::between_fragments(name.clone(), name.clone()), ends);
         let ((control, controlled), (reporter, status)) =
             (watch::channel(Control::default()), watch::channel(Status::default()));
-        tokio::spawn(task.run(controlled, reporter, self.metrics.clone()).map(|_| drop(admission)));
+        tokio::spawn(task.run(controlled, reporter, self.metrics.clone()).map(|_| drop(presence)));
         let (since, wanted_at) = (SystemTime::now(), Instant::now());
         Some(Entry { id, control, status, since, wanted_at, ended_at: None, forwarded: 0 })
     }

@@ -5,16 +5,15 @@
 
 mod amqp10;
 mod backlogs;
-mod cut_gate;
 mod dial;
 mod entry;
 mod federated_queues;
 mod fragments;
+mod gate;
 mod group_port;
 mod memory;
 mod metrics;
 mod orphans;
-mod pull_gate;
 mod requests;
 mod running;
 mod same_source;
@@ -32,8 +31,8 @@ use understudy_net::memory::MemoryAccount;
 pub(crate) use understudy_net::pump::Socket;
 
 pub(crate) use self::backlogs::BacklogService;
-pub(crate) use self::cut_gate::CutGate;
 pub(crate) use self::dial::dial;
+pub(crate) use self::gate::{Gate, Paused, Reason, RemoteLink};
 pub(crate) use self::group_port::FragmentService;
 pub(crate) use self::metrics::LinkMetrics;
 pub(crate) use self::requests::send;
@@ -61,10 +60,15 @@ pub(crate) struct Host {
     pub(crate) group: Arc<Group>,
     pub(crate) local: Arc<dyn LocalBroker>,
     pub(crate) credentials_dir: Option<PathBuf>,
-    pub(crate) cut_gate: Arc<CutGate>,
     pub(crate) unbinds: Arc<Unbinds>,
     pub(crate) successions: Arc<Successions>,
     pub(crate) memory: Arc<MemoryAccount>,
+}
+
+impl Host {
+    fn gate(&self) -> &Arc<Gate> {
+        self.group.link_gate()
+    }
 }
 
 impl understudy_link_plan::Inspect for CoreHandle {

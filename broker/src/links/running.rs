@@ -12,7 +12,8 @@ use understudy_record::ShortStr;
 
 use super::Host;
 use super::LinkMetrics;
-use super::entry::Entry;
+use super::entry::{Entry, Pausing};
+use super::gate::Party;
 use super::same_source::is_same_source;
 use super::task::Task;
 use understudy_link_plan::{Plan, Setup, Wanted};
@@ -26,8 +27,6 @@ pub(super) struct Running {
     entries: BTreeMap<LinkId, Entry>,
     /// Links that remove their own queue from a former source, after the link's source was changed.
     predecessors: BTreeMap<LinkId, Predecessor>,
-    /// The virtual host that is about to move. No link that uses it starts.
-    held: Option<ShortStr>,
 }
 
 struct Predecessor {
@@ -47,7 +46,7 @@ pub(super) struct Finished {
 
 impl Running {
     pub(super) fn new(host: Arc<Host>, metrics: LinkMetrics) -> Self {
-        Self { host, metrics, entries: BTreeMap::new(), predecessors: BTreeMap::new(), held: None }
+        Self { host, metrics, entries: BTreeMap::new(), predecessors: BTreeMap::new() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -93,30 +92,27 @@ impl Running {
         }
     }
 
-    /// Stops the links that use this virtual host, until it is replaced. Returns whether that is a change.
-    pub(super) fn hold(&mut self, vhost: Option<&ShortStr>) -> bool {
-        let has_changed: bool = std::mem::replace(&mut self.held, vhost.cloned()).as_ref() != vhost;
-        self.held_entries().filter(|_| has_changed).for_each(|entry| entry.stop(false));
-        has_changed
+    pub(super) fn follow_pauses(&mut self) {
+        self.all_mut().for_each(Entry::follow_pauses);
     }
 
-    pub(super) fn held_entries(&self) -> impl Iterator<Item = &Entry> {
-        let is_held = |(id, entry): &(&LinkId, &Entry)| entry.is_running() && self.is_held(id, entry.setup());
-        self.entries.iter().filter(is_held).map(|(_, entry)| entry)
+    /// Returns whether a pause has ended a link. The next [`Self::reconcile`] drops it, so its count must be stored first.
+    pub(super) fn note_ended_by_pause(&mut self) -> bool {
+        self.all_mut().map(Entry::note_ended_by_pause).filter(|has_ended| *has_ended).count() > 0
+    }
+
+    fn all_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
+        self.entries.values_mut().chain(self.predecessors.values_mut().map(|it| &mut it.entry))
     }
 
     fn is_held(&self, id: &LinkId, setup: &Setup) -> bool {
-        let Some(held) = &self.held else { return false };
-        let names =
-            |uri: &Uri| uri.remote.is_none() && uri.vhost.as_ref().is_some_and(|it| it.as_bytes() == held.as_bytes());
-        id.vhost == *held || setup.uris.iter().flatten().any(names)
+        self.host.gate().excludes(&party(id, setup))
     }
 
     /// Drops all links. Their sessions and queues stay for the next primary.
     pub(super) fn clear(&mut self) {
         self.entries.clear();
         self.predecessors.clear();
-        self.held = None;
         self.metrics.set_states(&[]);
     }
 
@@ -127,11 +123,19 @@ impl Running {
             if is_new {
                 self.adjust(&id, &mut entry, plan);
             }
-            if collect_finished(&id, &mut entry, plan, &mut finished) {
+            // A link that a pause has stopped leaves nothing to delete. It starts again, or its record is adopted.
+            let is_needed: bool = match entry.pausing() {
+                Pausing::No => collect_finished(&id, &mut entry, plan, &mut finished),
+                pausing => pausing == Pausing::Stopping,
+            };
+            if is_needed {
                 self.entries.insert(id, entry);
             }
         }
         self.predecessors.retain(|id, Predecessor { entry, successor }| {
+            if entry.pausing() != Pausing::No {
+                return entry.pausing() == Pausing::Stopping;
+            }
             if entry.poll_end() {
                 warn_if_given_up(id, entry);
                 finished.records.extend(entry.record().cloned());
@@ -215,7 +219,7 @@ impl Running {
         let (host, metrics, link, uris, new) =
             (self.host.clone(), self.metrics.clone(), id.clone(), old.setup().uris.clone(), successor.clone());
         let (mut entry, setup) = (old.for_removal(), old.setup().clone());
-        entry.spawn(|mut controlled, reporter| async move {
+        entry.spawn(self.host.gate().enter(party(id, &setup)), |mut controlled, reporter| async move {
             let queue = spec.source.queue.name.clone();
             let is_same = tokio::select! {
                 is_same = is_same_source(&host, &link.vhost, &queue, [&uris[0], &new]) => is_same,
@@ -246,7 +250,8 @@ impl Running {
             Ok(spec) => {
                 let (setup, progress) = (entry.setup().clone(), entry.progress().cloned());
                 let task = Task::between(self.host.clone(), id.clone(), spec, setup, progress);
-                entry.spawn(|controlled, reporter| task.run(controlled, reporter, self.metrics.clone()));
+                let presence = self.host.gate().enter(party(id, entry.setup()));
+                entry.spawn(presence, |controlled, reporter| task.run(controlled, reporter, self.metrics.clone()));
             }
             Err(why) => {
                 tracing::warn!("{id} is not started: {why}");
@@ -255,6 +260,12 @@ impl Running {
         }
         entry
     }
+}
+
+fn party(id: &LinkId, setup: &Setup) -> Party {
+    let local = setup.uris.iter().flatten().filter(|uri| uri.remote.is_none());
+    let named = local.filter_map(|uri| ShortStr::try_from(uri.vhost.as_deref()?).ok());
+    Party::Link(named.chain([id.vhost.clone()]).collect())
 }
 
 /// Records in `finished` what an ended task leaves to delete. Returns whether the entry is still needed.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use understudy_core::{AdminCommand, Core};
 use understudy_definitions::links::{SHOVEL, Uri};
 use understudy_link::RequestFailure;
@@ -19,12 +19,11 @@ use understudy_record::{LogId, ParameterSpec, ShortStr};
 
 use super::Host;
 use super::LinkMetrics;
-use super::cut_gate::LinkPause;
 use super::entry::Entry;
 use super::federated_queues::{FederatedQueues, Puller};
 use super::fragments::Fragments;
+use super::gate::{Paused, Pauses, Reason};
 use super::orphans::{self, Removing};
-use super::pull_gate::PullPause;
 use super::requests::send;
 use super::running::Running;
 use understudy_link_plan::bridges::{self, Tidying};
@@ -48,10 +47,6 @@ const DELETION_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// A bridge exchange that has had no binding for this long is left over from a `queue.bind` that failed.
 const BIND_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long a pause waits for the links to finish the messages in flight, and how often it checks.
-const PAUSE_TIMEOUT: Duration = Duration::from_secs(2);
-const PAUSE_CHECK: Duration = Duration::from_millis(5);
-
 /// It may ask the API server, so it is called once per term: links that have paused resume without that server.
 pub(crate) type FindHome = Box<dyn Fn() -> BoxFuture<'static, home::Home> + Send + Sync>;
 
@@ -62,9 +57,6 @@ pub(crate) struct Links {
     find_home: FindHome,
     running: Mutex<Running>,
     fragments: Fragments,
-    /// Held by the supervisor while links run, and by the caller of [`Self::pause`] while they must not.
-    turn: tokio::sync::Mutex<()>,
-    pause_requested: Notify,
 }
 
 impl Links {
@@ -72,8 +64,7 @@ impl Links {
     pub(crate) fn start(host: Arc<Host>, find_home: FindHome, metrics: LinkMetrics, runtime: &Handle) -> Arc<Self> {
         let fragments = Fragments::new(host.clone(), metrics.clone());
         let running = Mutex::new(Running::new(host.clone(), metrics));
-        let links =
-            Arc::new(Self { host, find_home, running, fragments, turn: ().into(), pause_requested: Notify::new() });
+        let links = Arc::new(Self { host, find_home, running, fragments });
         runtime.spawn(links.clone().run());
         links
     }
@@ -94,35 +85,21 @@ impl Links {
         stopped > 0 || self.fragments.restart(id)
     }
 
-    /// Stops the links, and lets their messages in flight finish so that none is moved twice. Waits for up to
-    /// [`PAUSE_TIMEOUT`]. The links restart when the guard is dropped.
-    pub(crate) async fn pause(&self) -> tokio::sync::MutexGuard<'_, ()> {
-        // Queue for the lock before notifying, so that the supervisor cannot take the lock again first.
-        futures::future::join(self.turn.lock(), async { self.pause_requested.notify_waiters() }).await.0
+    pub(crate) async fn pause(&self, reason: Reason) -> Paused {
+        self.host.gate().pause(reason).await
     }
 
-    /// Like [`Self::pause`], for the links between fragments alone.
-    pub(crate) async fn pause_pulls(&self) -> PullPause {
-        self.fragments.pause(PAUSE_TIMEOUT).await
-    }
-
-    /// Keeps the other links from moving messages, without disconnecting them.
-    pub(crate) async fn pause_others(&self) -> LinkPause {
-        self.host.cut_gate.clone().pause().await
-    }
-
-    async fn stop_all(&self) {
-        self.running().all().for_each(|(_, entry)| entry.stop(false));
-        self.await_stop(|running| running.all().any(|(_, entry)| entry.is_running())).await;
-    }
-
-    async fn await_stop(&self, is_running: impl Fn(&Running) -> bool) {
-        let deadline = Instant::now() + PAUSE_TIMEOUT;
-        while is_running(&self.running()) {
-            if Instant::now() >= deadline {
-                return tracing::warn!("some links have not finished their messages, which may be moved twice");
+    /// Stops the links that pauses exclude. Returns after an attempt to seal, whose outcome only a new plan finds out.
+    async fn follow_pauses(&self) {
+        let (mut pauses, mut was_sealing) = (self.host.gate().watch(), false);
+        loop {
+            let now: Pauses = pauses.borrow_and_update().clone();
+            if std::mem::replace(&mut was_sealing, now.is_sealing()) && !now.is_sealing() {
+                return;
             }
-            tokio::time::sleep(PAUSE_CHECK).await;
+            self.fragments.follow(&now);
+            self.running().follow_pauses();
+            _ = pauses.changed().await;
         }
     }
 
@@ -131,10 +108,9 @@ impl Links {
             (self.host.core.shared().door.subscribe(), self.host.core.shared().links.subscribe());
         let mut home: FoundHome = (self.find_home)().shared();
         while door.wait_for(|door| *door == ClientRoute::Here).await.is_ok() {
-            let pause_requested = self.pause_requested.notified();
-            let _turn = self.turn.lock().await;
             tokio::select! {
-                () = pause_requested => self.stop_all().await,
+                biased;
+                () = self.follow_pauses() => {}
                 _ = door.wait_for(|door| *door != ClientRoute::Here).map(drop) => {}
                 // These return on a demotion or a seal. The sleep prevents spinning until the client route changes.
                 _ = async { self.supervise(&mut index, &home).await; tokio::time::sleep(INTERVAL).await } => {}
@@ -157,14 +133,10 @@ impl Links {
         let (mut wanted, mut planned_for, mut plan_after) = (Plan::default(), None, Instant::now());
         let (mut federated, mut tidy_after) = (FederatedQueues::default(), Instant::now());
         let (mut unbound_since, mut next_interval) = (BTreeMap::new(), Instant::now());
-        let (mut count_after, mut holds) = (Instant::now(), self.host.group.link_hold().requests());
-        holds.mark_changed();
+        let mut count_after: Instant = Instant::now();
         loop {
             if !wanted.has_work() && self.running().is_empty() {
-                tokio::select! {
-                    changed = index.wait_for(|index| *index != planned_for).map(|it| it.is_ok()) => changed.then_some(())?,
-                    _ = holds.changed() => {}
-                }
+                index.wait_for(|index| *index != planned_for).await.ok()?;
             }
             let current = *index.borrow_and_update();
             let is_new = current != planned_for && Instant::now() >= plan_after;
@@ -179,17 +151,12 @@ impl Links {
                 self.await_commit().await?;
                 self.change_records(std::mem::take(&mut wanted.record_changes)).await?;
             }
-            let held: Option<ShortStr> = holds.borrow_and_update().clone();
-            if self.running().hold(held.as_ref()) {
-                self.await_stop(|running| running.held_entries().next().is_some()).await;
-                count_after = Instant::now();
-            }
-            let progress = self.running().changed_progress(&mut wanted, Instant::now() >= count_after);
+            let are_due: bool = self.running().note_ended_by_pause() || Instant::now() >= count_after;
+            let progress = self.running().changed_progress(&mut wanted, are_due);
             if !progress.is_empty() {
                 count_after = Instant::now() + COUNT_INTERVAL;
                 self.store_progress(progress).await?;
             }
-            self.host.group.link_hold().grant(held);
             self.running().note_stored_limits(&wanted);
             let finished = self.running().reconcile(&wanted, is_new);
             let unbinds = self.running().entries().values().flat_map(Entry::unbinds).collect();
@@ -215,10 +182,7 @@ impl Links {
                 self.pass_demand(&mut federated).await?;
                 next_interval = Instant::now() + INTERVAL;
             }
-            tokio::select! {
-                _ = tokio::time::timeout_at(next_interval.into(), self.host.unbinds.awaited()) => {}
-                _ = holds.changed() => {}
-            }
+            _ = tokio::time::timeout_at(next_interval.into(), self.host.unbinds.awaited()).await;
         }
     }
 
@@ -300,7 +264,6 @@ impl Links {
             match tidying {
                 Tidying::StopLink => needs_plan |= wanted.links.keys().any(|id| id.vhost == vhost && id.name == name),
                 Tidying::Send(methods) => send(&self.host, &Uri::local(), &vhost, methods).await?,
-                _ => {}
             }
         }
         Ok(needs_plan)

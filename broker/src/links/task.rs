@@ -17,7 +17,7 @@ use understudy_protocol::ClientConfig;
 
 use super::Host;
 use super::amqp10::Amqp10;
-use super::cut_gate::Passage;
+use super::gate::{Party, Presence};
 use super::memory::Memory;
 use super::{FORWARDER_PROPERTY, LinkMetrics, Socket, Succession, dial, group_port};
 
@@ -127,9 +127,7 @@ impl Task {
         metrics: LinkMetrics,
     ) -> bool {
         let (mut bindings, mut superseded) = (Arc::default(), Vec::new());
-        // The links between fragments are stopped instead.
-        let is_pull: bool = matches!(self.ends[0].address, Address::Fragment(_));
-        let mut passage: Passage = if is_pull { Arc::default() } else { self.host.cut_gate.clone() }.passage();
+        let (mut pauses, mut transit): (_, Option<Presence>) = (self.host.gate().watch(), None);
         control.mark_changed();
         while !self.link.has_ended() {
             tokio::select! {
@@ -148,15 +146,17 @@ impl Task {
                     self.link.set_allowance(wanted.allowance);
                     wanted.stop.into_iter().for_each(|cleans_up| self.link.stop(self.started.elapsed(), cleans_up));
                 }
-                () = passage.changed() => {}
+                _ = pauses.changed() => {}
                 () = poll_fn(|context| self.poll_progress(context)) => {}
             }
             let unix_seconds = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs());
-            let pause: Pause = passage.enter();
+            // Between reading the sockets and advancing the link, which so acts on no confirm from after a freeze.
+            transit.get_or_insert_with(|| self.host.gate().enter(Party::Transit));
+            let pause: Pause = pauses.borrow_and_update().of_running_links();
             self.link.set_pause(pause);
             self.link.advance(self.started.elapsed(), unix_seconds);
             if pause != Pause::None && !self.link.has_messages_at_both_ends() {
-                passage.rest();
+                transit = None;
             }
             if !self.link.is_binding() {
                 superseded.clear();

@@ -230,8 +230,8 @@ impl Host for Process {
 
     /// Reads the gauges that the alerts read.
     fn process_facts(&self) -> ProcessFacts {
-        let mut facts: ProcessFacts = ProcessFacts::default();
-        facts.runs_on_kubernetes = matches!(self.config.lease, LeasePlace::Kubernetes { .. });
+        let runs_on_kubernetes: bool = matches!(self.config.lease, LeasePlace::Kubernetes { .. });
+        let mut facts: ProcessFacts = ProcessFacts { runs_on_kubernetes, ..ProcessFacts::default() };
         for family in self.metrics.registry().gather() {
             for metric in family.get_metric() {
                 let label = || metric.get_label().first().map(|label| label.value().to_owned()).unwrap_or_default();

@@ -16,7 +16,7 @@ mod statistics;
 
 use std::sync::Arc;
 
-use understudy_management::{Api, Connections, EventLog, Options, Replica, Settings};
+use understudy_management::{Api, Connections, EventLog, Replica, Settings};
 
 pub(crate) use self::host::Process;
 pub(crate) use self::queue_metrics::QueueMetrics;
@@ -47,12 +47,11 @@ impl Management {
             admits_guest: config.users == Users::OpenGuest,
             max_message_bytes: config.max_message_size,
             max_connections: config.clients.max_connections,
+            memory_limit: config.memory_limit,
+            redacts_link_passwords: config.management.redact_link_passwords,
         };
         let sets = OtherSets::new(host.control.group.clone(), config.name.to_string());
-        let mut options = Options::default();
-        options.memory_limit = config.memory_limit;
-        options.redacts_link_passwords = config.management.redact_link_passwords;
-        let api = Api::start_with(Box::new(host), Box::new(sets), replica, settings, connections, options);
+        let api = Api::start(Box::new(host), Box::new(sets), replica, settings, connections);
         Arc::new(Self { api, auth, config, core, dialer })
     }
 

@@ -62,7 +62,6 @@ impl BaseParts {
                 Ok(Some(PrimaryMessage::Records(Records { epoch, committed, frames })))
             }
             Packet::Control(message) => self.read(wire::PrimaryMessage::decode(message)?),
-            _ => Err(ConvertError::Missing("message")),
         }
     }
 }

@@ -102,7 +102,7 @@ impl Peers for ClusterPeers {
             _ => None,
         };
         let (request, address): (RepairRequest, String) =
-            (to_wire(request, name.as_str())?, self.config.address_of(&name)?);
+            (to_wire(request, name.as_str()), self.config.address_of(&name)?);
         let (dialer, target): (Dialer, ReplicaName) = (self.dialer.clone(), name.clone());
         let answer: Option<(Channel, Bytes)> = wait_for(&self.runtime, async move {
             let call =
@@ -141,7 +141,7 @@ impl Peers for SourcePeer {
 
     fn ask(&self, _: usize, request: &CopyRequest) -> Option<Bytes> {
         let mut kept = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
-        let (source, request, open) = (self.source.clone(), to_wire(request, "")?, kept.take());
+        let (source, request, open) = (self.source.clone(), to_wire(request, ""), kept.take());
         let (channel, frames): (Channel, Bytes) = wait_for(&self.runtime, async move {
             let channel: Channel = if let Some(open) = open { open } else { source.connect().await.ok()?.0 };
             copy(channel.clone(), request).await.ok().map(|frames| (channel, frames))
@@ -163,21 +163,20 @@ async fn copy(channel: Channel, request: RepairRequest) -> Result<Bytes, String>
     Ok(reply.map_err(|status| status.message().to_owned())?.into_inner().frames)
 }
 
-fn to_wire(request: &CopyRequest, replica: &str) -> Option<RepairRequest> {
+fn to_wire(request: &CopyRequest, replica: &str) -> RepairRequest {
     let (log, positions, first_record): (&LogId, &[Position], u64) = match request {
         CopyRequest::Messages { log, positions } => (log, positions, 0),
         CopyRequest::Records { log, from } | CopyRequest::Unverified { log, index: from } => (log, &[], from.0),
-        _ => return None,
     };
     let messages = positions.iter().map(|it| WantedMessage { epoch: it.epoch.0, index: it.index.0 }).collect();
     let unverified: bool = matches!(request, CopyRequest::Unverified { .. });
-    Some(RepairRequest {
+    RepairRequest {
         log_id: log.0.to_be_bytes().to_vec().into(),
         messages,
         first_record,
         replica: replica.into(),
         unverified,
-    })
+    }
 }
 
 fn from_wire(request: &RepairRequest) -> Option<CopyRequest> {

@@ -23,8 +23,7 @@ pub(crate) fn accept_standbys(settings: &mut Settings) {
     if !tls.exists() {
         write_certificates(&tls);
     }
-    settings.extra =
-        vec![format!("--standby-listen={}", loopback(port)), format!("--standby-tls-dir={}", tls.display())];
+    settings.extra = understudy_proto::launch::standby_access(loopback(port), &tls).into();
 }
 
 fn standby_address(settings: &Settings) -> SocketAddr {
@@ -34,7 +33,7 @@ fn standby_address(settings: &Settings) -> SocketAddr {
 /// The arguments of a standby of these brokers.
 pub(crate) fn source_arguments(source: &[&Settings]) -> [String; 2] {
     let addresses: Vec<_> = source.iter().map(|settings| standby_address(settings).to_string()).collect();
-    [format!("--replica-of={}", addresses.join(",")), format!("--source-tls-dir={}", standby_tls(source[0]).display())]
+    understudy_proto::launch::replica_of(&addresses.join(","), &standby_tls(source[0]))
 }
 
 /// Has a complete copy on return.

@@ -1,7 +1,6 @@
 //! Splits AMQP URLs. The client library and the broker's links each validate and decode the parts by their own rules.
 
 /// A URL, split but not decoded.
-#[non_exhaustive]
 pub struct Parts<'a> {
     pub scheme: &'a str,
     pub user: Option<&'a str>,

@@ -369,8 +369,7 @@ mod tests {
             .collect();
         assert_eq!(ports.len(), 9);
         for (broker, launch) in config.first.brokers.iter().zip(config.first.launches()) {
-            let at = launch.arguments.iter().position(|argument| argument == "--amqps-listen").unwrap();
-            assert_eq!(launch.arguments[at + 1], broker.amqps.unwrap().to_string());
+            assert!(launch.arguments.contains(&format!("--amqps-listen={}", broker.amqps.unwrap())));
         }
         let taken = config.first.brokers[0].amqp.port();
         let both = DevOptions { amqp_port: taken, tls: Some(taken), ..options() };
@@ -383,8 +382,7 @@ mod tests {
         let config = Config::try_from(&given).unwrap();
         let launch = &config.first.launches()[1];
         let value = |flag: &str| {
-            let at = launch.arguments.iter().position(|argument| argument == flag).unwrap();
-            launch.arguments[at + 1].clone()
+            launch.arguments.iter().find_map(|argument| argument.strip_prefix(flag)?.strip_prefix('=')).unwrap()
         };
         assert_eq!(value("--name"), "dev-1");
         assert_eq!(value("--min-in-sync"), "2");

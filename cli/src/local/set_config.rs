@@ -1,10 +1,11 @@
 //! The settings of one local cluster, alone or as a set of a group, and the command lines of its brokers.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use time::OffsetDateTime;
 use understudy_election::Timings;
+use understudy_proto::launch::{self, Flags, LeaseStore, Peers, Size};
 
 use super::cluster_file::{BrokerEntry, ClusterFile};
 use super::directory::Directory;
@@ -96,9 +97,7 @@ impl SetConfig {
     pub(crate) fn standby_launch(&self) -> Option<Launch> {
         let (addresses, tls_dir) = self.source.as_ref()?;
         let mut launch = self.launch(&self.brokers[0]);
-        launch
-            .arguments
-            .extend([format!("--replica-of={addresses}"), format!("--source-tls-dir={}", tls_dir.display())]);
+        launch.arguments.extend(launch::replica_of(addresses, tls_dir));
         launch.arguments.extend(self.standby_filter.clone());
         Some(launch)
     }
@@ -108,62 +107,40 @@ impl SetConfig {
     }
 
     fn launch(&self, broker: &BrokerAddresses) -> Launch {
-        let peers: Vec<_> = self.brokers.iter().map(|broker| format!("{}={}", broker.name, broker.grpc)).collect();
-        let timings = &self.timings;
-        let (users, amqp): (&str, String) = match self.exposure {
-            Exposure::Loopback => ("--open-guest", broker.amqp.to_string()),
-            Exposure::Network { has_plaintext } => {
-                ("--users-file=/dev/null", if has_plaintext { broker.amqp.to_string() } else { "none".to_owned() })
-            }
+        let flags: Flags<'_> = Flags {
+            name: broker.name.as_str(),
+            cluster: &self.cluster,
+            data_dir: &self.dir.data(&broker.name),
+            amqp: Some(broker.amqp).filter(|_| self.exposure != Exposure::Network { has_plaintext: false }),
+            grpc: broker.grpc,
+            http: broker.http,
+            peers: Peers::Listed(self.brokers.iter().map(|peer| (peer.name.to_string(), peer.grpc)).collect()),
+            size: Size::Fixed { replicas: self.brokers.len(), min_in_sync: self.min_in_sync.into() },
+            durability: Some(self.durability.as_argument()),
+            lease: LeaseStore::Local(&self.dir.lease()),
+            lease_duration: self.timings.lease_duration,
+            backup_timeout: self.timings.backup_timeout,
+            stall_timeout: Some(self.timings.stall_timeout),
+            tls_dir: &self.dir.tls(),
+            users_file: (self.exposure != Exposure::Loopback).then_some(Path::new("/dev/null")),
         };
-        let with_value = [
-            ("--name", broker.name.to_string()),
-            ("--cluster", self.cluster.clone()),
-            ("--data-dir", self.dir.data(&broker.name).display().to_string()),
-            ("--amqp-listen", amqp),
-            ("--grpc-listen", broker.grpc.to_string()),
-            ("--http-listen", broker.http.to_string()),
-            ("--peers", peers.join(",")),
-            ("--replicas", self.brokers.len().to_string()),
-            ("--min-in-sync", self.min_in_sync.to_string()),
-            ("--durability", self.durability.as_argument().into()),
-            ("--lease", format!("local:{}", self.dir.lease().display())),
-            ("--lease-duration-ms", timings.lease_duration.as_millis().to_string()),
-            ("--backup-timeout-ms", timings.backup_timeout.as_millis().to_string()),
-            ("--stall-timeout-ms", timings.stall_timeout.as_millis().to_string()),
-            ("--tls-dir", self.dir.tls().display().to_string()),
-            ("--memory-sharers", self.memory_sharers.to_string()),
-        ];
-        let mut arguments: Vec<String> =
-            with_value.into_iter().flat_map(|(flag, value)| [flag.into(), value]).collect();
-        arguments.extend([users.into(), "--exit-with-parent".into()]);
+        let mut arguments: Vec<String> = flags.arguments();
+        arguments.extend([format!("--memory-sharers={}", self.memory_sharers), "--exit-with-parent".into()]);
         arguments.extend(self.confirm_transient_from_memory.then(|| "--confirm-transient-from-memory".into()));
-        if let Some(amqps) = broker.amqps {
-            let file = |name: &str| self.amqps_dir.join(name).display().to_string();
-            let with_value = [
-                ("--amqps-listen", amqps.to_string()),
-                ("--amqps-cert", file("tls.crt")),
-                ("--amqps-key", file("tls.key")),
-                ("--amqps-client-ca", file("ca.crt")),
-            ];
-            arguments.extend(with_value.into_iter().flat_map(|(flag, value)| [flag.into(), value]));
+        if let Some(listen) = broker.amqps {
+            arguments.extend(launch::amqps(listen, &self.amqps_dir));
+            arguments.push(format!("--amqps-client-ca={}", self.amqps_dir.join("ca.crt").display()));
         }
-        if let Some((_, listen)) =
-            self.brokers.iter().zip(&self.standby_ports).find(|(other, _)| other.name == broker.name)
-        {
-            arguments.extend([
-                format!("--standby-listen={listen}"),
-                format!("--standby-tls-dir={}", self.dir.standby_tls().display()),
-            ]);
+        let own = |addresses: &[SocketAddr]| {
+            self.brokers.iter().zip(addresses).find(|(other, _)| other.name == broker.name).map(|(_, listen)| *listen)
+        };
+        if let Some(listen) = own(&self.standby_ports) {
+            arguments.extend(launch::standby_access(listen, &self.dir.standby_tls()));
         }
         if let Some(Member { set, addresses, tls_dir }) = &self.member
-            && let Some((_, listen)) = self.brokers.iter().zip(addresses).find(|(other, _)| other.name == broker.name)
+            && let Some(listen) = own(addresses)
         {
-            arguments.extend([
-                format!("--group-set={set}"),
-                format!("--group-listen={listen}"),
-                format!("--group-tls-dir={}", tls_dir.display()),
-            ]);
+            arguments.extend(launch::group_member(set, listen, tls_dir));
         }
         arguments.extend_from_slice(&self.broker_arguments);
         Launch {
@@ -176,7 +153,6 @@ impl SetConfig {
         }
     }
 
-    /// Environment variables instead of flags, because brokers of earlier releases refuse unknown flags.
     fn environment(&self, broker: &BrokerAddresses) -> Vec<(&'static str, String)> {
         let list = |address: fn(&BrokerAddresses) -> Option<SocketAddr>| {
             let entries = self.brokers.iter().map(|broker| Some(format!("{}={}", broker.name, address(broker)?)));

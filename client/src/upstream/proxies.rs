@@ -130,7 +130,6 @@ impl Upstream {
                     self.fail(Failure::new(if is_lost { FailureKind::SessionLost } else { FailureKind::Error }, fault));
                 }
                 Some(Output::ToClient(event)) => return Some(UpstreamEvent::Session(event)),
-                Some(_) => {}
                 None if proxies.take_tunnel_event() => {}
                 None if self.continue_closing() => {}
                 None => match self.poll_own_event()? {

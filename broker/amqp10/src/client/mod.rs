@@ -32,7 +32,6 @@ use crate::error::{Error, description};
 
 /// The node at the remote broker, by its address.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Terminus {
     Source(String),
     Target(String),
@@ -40,7 +39,6 @@ pub enum Terminus {
 
 /// Why an [`Adapter`] has ended.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct AdapterFailure {
     pub reason: String,
     /// The broker may have objected to a message, so sending it again may fail again.

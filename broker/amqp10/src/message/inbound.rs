@@ -40,10 +40,11 @@ pub(crate) fn to_publish_from(
     };
     let (exchange, key) = address.route();
     let routing_key = key.map_or_else(|| short("subject", subject.as_text().unwrap_or_default().as_bytes()), Ok)?;
-    let mut summary = Summary::default();
-    summary.origin = if exchange == address::topic_exchange() { origin } else { 0 };
-    summary.created_ms = to_milliseconds(created).unwrap_or(0);
-    summary.subject = subject.as_text().unwrap_or_default().as_bytes();
+    let summary = Summary {
+        origin: if exchange == address::topic_exchange() { origin } else { 0 },
+        created_ms: to_milliseconds(created).unwrap_or(0),
+        subject: subject.as_text().unwrap_or_default().as_bytes(),
+    };
     let mut headers = headers(summary, sections);
     let mut identifier = |value: Value<'_>, header| {
         let short = to_identifier(value);

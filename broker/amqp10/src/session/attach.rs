@@ -86,10 +86,10 @@ impl Session {
         let cancelled =
             self.links.remove(&handle).map(|_| error(AmqpError::ResourceDeleted, "the link's consumer was cancelled"));
         let plan = match (report.error.or(cancelled), node) {
-            (_, Node::Name(name)) if attach.role == Role::Receiver => {
+            (None, Node::Name(name)) if attach.role == Role::Receiver => {
                 self.plan_source(&attach, Some(name.resolve(report.name)), cx)
             }
-            (_, Node::Name(name)) => Ok(plan_address(name.resolve(report.name).0, self.has_coordinator)),
+            (None, Node::Name(name)) => Ok(plan_address(name.resolve(report.name).0, self.has_coordinator)),
             (Some(error), node) => self.withdraw(node, error, cx),
             (None, Node::Subscription(joining)) => {
                 self.plan_subscription(&mut attach, joining, report.queue.as_ref(), cx)

@@ -53,7 +53,6 @@ impl Session {
             if self.uses_xa && transaction.is_local() {
                 transaction.fail(&invalid("it has no XID, and its session uses XA"));
             }
-            // The commit checks them again, but an older primary then closes the shared channel.
             let checks: Vec<_> = transaction.targets_to_check().map(Step::require_target).collect();
             let session: u16 = transaction.receiver().unwrap_or(self.window.channel());
             cx.jobs.add(checks, (session, Then::Commit(id.to_vec(), self.discharge(delivery))));

@@ -119,7 +119,7 @@ impl Translator {
         self.identity.failover_servers = hosts.iter().filter_map(describe).collect();
     }
 
-    /// Opens the connection unless the event refuses its client ID. An older primary may answer anything else.
+    /// Opens the connection unless the event refuses its client ID.
     pub(super) fn handle_claim(&mut self, event: &SessionEvent) {
         match event {
             SessionEvent::Return(CONTROL, carrier)

@@ -20,7 +20,6 @@ use crate::queue::Queue;
 const STEPS_PER_SLICE: usize = 4096;
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct HeldDelivery {
     /// The message's index, or its offset in a stream.
     pub id: u64,

@@ -14,7 +14,6 @@ use crate::state::holders::Holding;
 
 /// A queue's use of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RecordUse {
     pub record: Index,
     pub vhost: ShortStr,

@@ -18,7 +18,6 @@ const EMPTY_LOOK_AHEAD: &str = "(?=)";
 
 /// What a pattern is matched against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PatternKind {
     /// The names of queues and exchanges.
     Name,

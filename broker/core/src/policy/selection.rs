@@ -128,7 +128,6 @@ pub(crate) struct PolicyChange {
 
 /// What a change of a policy may cost for each name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PolicyChangeCost {
     /// Little, whichever other policies there are.
     Independent,

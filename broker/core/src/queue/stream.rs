@@ -62,7 +62,6 @@ impl Stream {
             StreamStart::Time(time_ms) => since(time_ms),
             StreamStart::Ago(interval_ms) => since(wall_ms.saturating_sub(interval_ms)),
             StreamStart::Next => at(self.next_offset),
-            _ => unreachable!("the core handles every start that the protocol crate parses"),
         }
     }
 
@@ -170,7 +169,6 @@ impl Queue {
                     };
                 }
             }
-            _ => unreachable!("the core handles every change that the record crate decodes"),
         }
     }
 

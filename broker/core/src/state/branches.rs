@@ -227,7 +227,6 @@ impl State {
             BranchRecord::Decide { vhost, xid, heuristic } => {
                 self.branches.staged_decision = Some((*vhost, xid.clone(), *heuristic));
             }
-            _ => unreachable!("the core handles every change that the record crate decodes"),
         }
         Ok(())
     }

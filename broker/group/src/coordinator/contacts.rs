@@ -56,7 +56,6 @@ pub(super) struct Review {
 
 /// What follows from a reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct News {
     /// A round may decide something now.
     pub allows_decisions: bool,

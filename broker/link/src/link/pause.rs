@@ -4,7 +4,6 @@ use super::{Link, Side};
 use crate::receipts::Receipts;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Pause {
     #[default]
     None,

@@ -17,22 +17,10 @@ pub struct Settings {
     pub admits_guest: bool,
     pub max_message_bytes: u64,
     pub max_connections: usize,
-}
-
-/// Settings beyond [`Settings`].
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct Options {
     /// The bytes of memory that the process may use. The API's budget follows from it.
     pub memory_limit: u64,
     /// Also redact the passwords of a link for an administrator who reads its parameter.
     pub redacts_link_passwords: bool,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self { memory_limit: u64::MAX, redacts_link_passwords: false }
-    }
 }
 
 /// The part of the API that handlers may use.
@@ -43,7 +31,6 @@ pub(crate) struct ApiContext {
     connections: Arc<Connections>,
     statistics: Statistics,
     monitor: Monitor,
-    options: Options,
     budget: Budget,
 }
 
@@ -53,17 +40,15 @@ impl ApiContext {
         replica: Replica,
         settings: Settings,
         connections: Arc<Connections>,
-        options: Options,
     ) -> Self {
         Self {
             host,
             primary: Primary::new(replica),
+            budget: Budget::new(settings.memory_limit),
             settings,
             connections,
             statistics: Statistics::default(),
             monitor: Monitor::default(),
-            options,
-            budget: Budget::new(options.memory_limit),
         }
     }
 
@@ -78,10 +63,6 @@ impl ApiContext {
 
     pub(crate) fn budget(&self) -> &Budget {
         &self.budget
-    }
-
-    pub(crate) fn options(&self) -> Options {
-        self.options
     }
 
     pub(crate) fn host(&self) -> &dyn Host {

@@ -29,7 +29,7 @@ pub(super) async fn list(call: Call) -> Result<Response> {
 /// Configuration tools compare what they read with what they wrote, so an administrator gets a link's passwords.
 pub(super) async fn get(call: Call) -> Result<Response> {
     let mut parameter = find(&call, Section::Parameters).await?.ok_or_else(ApiError::not_found)?;
-    if call.user().is_administrator() && !call.api().options().redacts_link_passwords {
+    if call.user().is_administrator() && !call.api().settings().redacts_link_passwords {
         let [vhost, component, name] = [call.name("vhost")?, call.name("component")?, call.name("name")?];
         let stored = call.primary().inspect(move |core| core.parameter(&vhost, &component, &name)).await?;
         let value = stored.and_then(|it| serde_json::from_str::<Value>(&it.value).ok());

@@ -105,7 +105,6 @@ pub enum GroupChange {
 
 /// An administrator's decision after a set of a group has lost data.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum GroupResolution {
     /// Continues a recovery without the sets that are unreachable.
     Recover,
@@ -204,7 +203,6 @@ pub struct Failover {
 
 /// What the checks for problems need beyond a [`NodeReport`].
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct ProcessFacts {
     pub runs_on_kubernetes: bool,
     /// The names of the certificates for other brokers, and their expiry in Unix seconds.

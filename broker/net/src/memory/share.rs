@@ -40,7 +40,6 @@ const RECHECK: Duration = Duration::from_millis(500);
 pub(super) type Queue = Arc<Mutex<()>>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Direction {
     ToBroker,
     ToClient,

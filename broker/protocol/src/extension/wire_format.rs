@@ -1,6 +1,6 @@
 //! The encoding of the extensions. Gateways, libraries and brokers of release 0.3.0 use it too.
 //!
-//! [`Method`] is exhaustive and released, so they travel in two methods that a started session has no other use for: an
+//! They travel in two methods that a started session has no other use for: an
 //! [`Extension`] in `session.restore-consumer`, and an [`Answer`] in `basic.return`. Both are encoded as field tables.
 
 use bytes::Bytes;
@@ -66,7 +66,6 @@ impl From<Extension> for Method {
             Extension::Decline { tags } => {
                 kind("release").with("tags", DeliveryTag::encode_all(tags)).with("declined", true)
             }
-            // To a broker of release 0.2.0, it is a release of nothing.
             Extension::Annotate { tags, headers } => kind("release")
                 .with("tags", Bytes::new())
                 .with("annotated", DeliveryTag::encode_all(tags))
@@ -90,8 +89,8 @@ impl From<Extension> for Method {
                 .with("to-queue", to_queue)
                 .with("key", key),
             Extension::DescribeQueue { queue } => kind("describe-queue").with("queue", queue),
-            Extension::DescribeName { name } => harmless_to_older("describe-name", name),
-            Extension::ClaimClientId { id } => harmless_to_older("claim-client-id", id),
+            Extension::DescribeName { name } => question_about("describe-name", name),
+            Extension::ClaimClientId { id } => question_about("claim-client-id", id),
             Extension::HasProxies(prefixes) => with_prefixes(kind("has-proxies"), prefixes),
             Extension::MaxMessageSize(bytes) => kind("max-message-size").with("bytes", bytes.cast_signed()),
             Extension::NoSession => kind("no-session"),
@@ -103,9 +102,8 @@ impl From<Extension> for Method {
     }
 }
 
-/// A broker of release 0.2.0 ends the session for an unknown kind, so a question that has a fallback names a known one too.
-fn harmless_to_older(successor: &'static str, name: ShortStr) -> FieldTable {
-    kind("describe-queue").with("successor", successor).with("queue", name)
+fn question_about(question: &'static str, name: ShortStr) -> FieldTable {
+    kind("describe-queue").with("successor", question).with("queue", name)
 }
 
 impl Answer {

@@ -6,7 +6,6 @@ use super::code::{
 };
 
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Value<'a> {
     pub code: u8,
     /// The bytes after the format code and the size.
@@ -17,7 +16,6 @@ pub struct Value<'a> {
 
 /// The elements of a list or an array, or the alternating keys and values of a map. It ends early at a malformed one.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct Items<'a> {
     rest: &'a [u8],
     left: usize,

@@ -54,8 +54,6 @@ pub(crate) struct Pair {
     /// A client reads everything that has been sent at once, instead of frame by frame.
     pub(crate) joins_frames: bool,
     pub(crate) has_extensions: bool,
-    /// 0 for a primary of release 0.2.0.
-    pub(crate) rollbacks: ConnectionId,
     /// The number of slices that long commands took, excluding the last slice of each.
     pub(crate) slices: usize,
     replica: Core,
@@ -77,7 +75,6 @@ impl Pair {
             blocks_publishers: false,
             joins_frames: false,
             has_extensions: true,
-            rollbacks: ConnectionId::FIRST_WITH_ROLLBACKS,
             slices: 0,
             replica: Core::new(0),
             out: Outputs::default(),
@@ -348,8 +345,11 @@ impl Pair {
 
     fn connect(&mut self, at: usize) {
         self.connections += 1;
-        let offset =
-            if self.clients[at].peer.is_some() { ConnectionId::FIRST_TRANSLATOR.0 + self.rollbacks.0 } else { 0 };
+        let offset = if self.clients[at].peer.is_some() {
+            ConnectionId::FIRST_TRANSLATOR.0 + ConnectionId::FIRST_WITH_ROLLBACKS.0
+        } else {
+            0
+        };
         let (id, now, mut config) = (ConnectionId(offset + self.connections), self.now, ServerConfig::default());
         if self.has_extensions {
             config.server_properties =

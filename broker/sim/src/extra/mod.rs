@@ -27,7 +27,6 @@ use crate::world::{Happening, World};
 
 /// A workload for one of its [scenarios](Self::scenarios).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Extra {
     Streams,
     /// The branches of distributed transactions.

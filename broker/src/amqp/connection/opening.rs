@@ -18,6 +18,7 @@ use understudy_sockets::SocketAccount;
 use super::{Connection, Declaring};
 use crate::amqp::transit::Transit;
 use crate::auth::{Admitted, Refused};
+use crate::links::RemoteLink;
 use understudy_node::wire;
 
 /// For a virtual host whose clients are being disconnected for their unread data. They would fill new buffers at once, and a
@@ -127,7 +128,7 @@ impl Connection {
                 self.listing = (!self.is_pull()).then(|| self.amqp.connections.register(self.id, self.describe()));
                 self.translated = is_translator.then(|| self.amqp.metrics.amqp10.count_connection());
                 if self.protocol.client_capability(LINK_RECEIPTS_CAPABILITY) && !self.is_in_process {
-                    self.remote_link = Some(Box::new(self.amqp.group.link_hold().add_remote(self.vhost.clone())));
+                    self.remote_link = Some(Box::new(RemoteLink::new(self.amqp.group.link_gate(), self.vhost.clone())));
                 }
                 let known_hosts = self.amqp.discovery.known_hosts(self.peer.tls);
                 self.protocol.open_connection_with_hosts(self.now(), &known_hosts);

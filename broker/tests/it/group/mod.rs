@@ -82,12 +82,8 @@ impl Group {
         let configure = |settings: &mut Settings| {
             let [group, management] = free_ports();
             ports.borrow_mut().push([group, management]);
-            settings.extra.extend([
-                format!("--group-set={name}"),
-                format!("--group-listen={}", loopback(group)),
-                format!("--group-tls-dir={}", self.tls.path().display()),
-                format!("--management-listen={}", loopback(management)),
-            ]);
+            settings.extra.extend(understudy_proto::launch::group_member(&name, loopback(group), self.tls.path()));
+            settings.extra.push(format!("--management-listen={}", loopback(management)));
             change(settings);
         };
         let replicas = match replicas {

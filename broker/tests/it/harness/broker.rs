@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
 use tempfile::TempDir;
+use understudy_proto::launch::{Flags, LeaseStore, Peers, Size};
 
 use super::{Client, Places, await_some, await_true, free_ports, send_signal, write_certificates};
 
@@ -88,29 +89,25 @@ impl Settings {
         let mut line = self.through.iter().map(String::as_str).chain([program]);
         let mut command = Command::new(line.next().expect("the broker's own path at least"));
         command.args(line);
-        let peers: Vec<_> = self.peers.iter().map(|(name, port)| format!("{name}=127.0.0.1:{port}")).collect();
-        let shown = |path: &Path| path.display().to_string();
-        let options = [
-            ("--name", self.name.clone()),
-            ("--cluster", self.cluster.clone()),
-            ("--data-dir", shown(&self.data)),
-            ("--amqp-listen", if self.tls_only { "none".into() } else { loopback(self.amqp).to_string() }),
-            ("--grpc-listen", loopback(self.grpc).to_string()),
-            ("--http-listen", loopback(self.http).to_string()),
-            self.peer_pattern.clone().map_or(("--peers", peers.join(",")), |pattern| ("--peer-pattern", pattern)),
-            ("--replicas", self.peers.len().to_string()),
-            ("--min-in-sync", self.min_in_sync.to_string()),
-            ("--lease", format!("local:{}", self.lease.display())),
-            ("--lease-duration-ms", self.lease_duration_ms.to_string()),
-            ("--backup-timeout-ms", self.backup_timeout_ms.to_string()),
-            ("--scrub-interval-ms", self.scrub_interval_ms.to_string()),
-            ("--tls-dir", shown(&self.tls)),
-        ];
-        options.iter().for_each(|(option, value)| _ = command.arg(option).arg(value));
-        match &self.users_file {
-            Some(file) => command.arg("--users-file").arg(file),
-            None => command.arg("--open-guest"),
+        let listed = || Peers::Listed(self.peers.iter().map(|(name, port)| (name.clone(), loopback(*port))).collect());
+        let flags = Flags {
+            name: &self.name,
+            cluster: &self.cluster,
+            data_dir: &self.data,
+            amqp: (!self.tls_only).then(|| loopback(self.amqp)),
+            grpc: loopback(self.grpc),
+            http: loopback(self.http),
+            peers: self.peer_pattern.clone().map_or_else(listed, Peers::Pattern),
+            size: Size::Fixed { replicas: self.peers.len(), min_in_sync: self.min_in_sync },
+            durability: None,
+            lease: LeaseStore::Local(&self.lease),
+            lease_duration: Duration::from_millis(self.lease_duration_ms),
+            backup_timeout: Duration::from_millis(self.backup_timeout_ms),
+            stall_timeout: None,
+            tls_dir: &self.tls,
+            users_file: self.users_file.as_deref(),
         };
+        command.args(flags.arguments()).arg(format!("--scrub-interval-ms={}", self.scrub_interval_ms));
         // Most tests freeze a backup to hold commits, or expect exact sets on a busy machine. The flag overrides this.
         command.env("UNDERSTUDY_SLOW_REPLICAS", "tolerate");
         command.args(&self.extra).arg("--exit-with-parent");

@@ -2,8 +2,9 @@
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use understudy_crds::ValidatedCluster;
+use understudy_proto::launch;
 
-use super::pod::{Additions, mount, secret_volume};
+use super::pod::{Additions, mount, on_all_addresses, secret_volume};
 use super::{BuildError, Mode, Prepared, absent, prepare, service};
 use crate::model::names::{GROUP_PORT, Names, ROLE_LABEL, metadata, selector_labels};
 use crate::reconcile::dereference::Observed;
@@ -14,11 +15,11 @@ const GROUP_TLS_DIR: &str = "/etc/understudy/group-tls";
 
 pub(super) fn add_to_pod(cluster: &ValidatedCluster, pod: &mut Additions) {
     let Some(group) = &cluster.group else { return };
-    pod.arguments.extend([
-        format!("--group-set={}", cluster.name),
-        format!("--group-listen=0.0.0.0:{GROUP_PORT}"),
-        format!("--group-tls-dir={GROUP_TLS_DIR}"),
-    ]);
+    pod.arguments.extend(launch::group_member(
+        cluster.name.as_str(),
+        on_all_addresses(GROUP_PORT),
+        GROUP_TLS_DIR.as_ref(),
+    ));
     pod.ports.push(PORT);
     pod.mounts.push(mount(GROUP_TLS, GROUP_TLS_DIR, true));
     pod.volumes.push(secret_volume(GROUP_TLS, Names::of(&group.name).group_tls_secret(), &[]));

@@ -4,6 +4,8 @@
 //! Gateway pods share the `pub(super)` items: a change to one of them also replaces every gateway.
 
 use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{
@@ -16,6 +18,7 @@ use understudy_crds::{
     Amount, BackupConnections, ClientTls, DEFAULT_MAX_CATCH_UPS, DEFAULT_MEMORY_WATERMARK, Durability, LogFormat,
     Promotion, Replicate, ResourceAmounts, SnapshotSource, TlsVersion, TokenSettings, ValidatedCluster,
 };
+use understudy_proto::launch::{self, Flags, LeaseStore, Peers, Size};
 
 use super::service::{ClientPort, client_ports};
 use super::workload::Workload;
@@ -175,26 +178,25 @@ fn arguments(cluster: &ValidatedCluster) -> Vec<String> {
         Durability::Fsync => "fsync",
         Durability::Replicated => "replicated",
     };
-    let mut arguments: Vec<String> = vec![
-        "--name=$(POD_NAME)".into(),
-        format!("--cluster={}", cluster.name),
-        format!("--data-dir={DATA_DIR}"),
-        match cluster.clients.plaintext {
-            true => format!("--amqp-listen=0.0.0.0:{AMQP_PORT}"),
-            false => "--amqp-listen=none".into(),
-        },
-        format!("--grpc-listen=0.0.0.0:{GRPC_PORT}"),
-        format!("--http-listen=0.0.0.0:{HTTP_PORT}"),
-        format!("--peer-pattern={}:{GRPC_PORT}", names.pod_host("{name}", namespace)),
-        format!("--settings-file={SETTINGS_DIR}/{}", settings::KEY),
-        format!("--durability={durability}"),
-        format!("--lease=kubernetes:{namespace}/{}", names.lease()),
-        format!("--lease-duration-ms={}", cluster.failover.lease_duration.as_millis()),
-        format!("--backup-timeout-ms={}", cluster.failover.backup_timeout.as_millis()),
-        format!("--stall-timeout-ms={}", cluster.failover.stall_timeout.as_millis()),
-        format!("--tls-dir={TLS_DIR}"),
-        format!("--users-file={USERS_DIR}/users"),
-    ];
+    let (settings_file, users_file) = (Path::new(SETTINGS_DIR).join(settings::KEY), Path::new(USERS_DIR).join("users"));
+    let flags: Flags<'_> = Flags {
+        name: "$(POD_NAME)",
+        cluster: cluster.name.as_str(),
+        data_dir: Path::new(DATA_DIR),
+        amqp: cluster.clients.plaintext.then(|| on_all_addresses(AMQP_PORT)),
+        grpc: on_all_addresses(GRPC_PORT),
+        http: on_all_addresses(HTTP_PORT),
+        peers: Peers::Pattern(format!("{}:{GRPC_PORT}", names.pod_host("{name}", namespace))),
+        size: Size::File(&settings_file),
+        durability: Some(durability),
+        lease: LeaseStore::Kubernetes { namespace, name: &names.lease() },
+        lease_duration: cluster.failover.lease_duration,
+        backup_timeout: cluster.failover.backup_timeout,
+        stall_timeout: Some(cluster.failover.stall_timeout),
+        tls_dir: Path::new(TLS_DIR),
+        users_file: Some(&users_file),
+    };
+    let mut arguments: Vec<String> = flags.arguments();
     // The broker derives unset values from its container's resources.
     let numbers = [
         ("memory-budget", cluster.memory_budget),
@@ -261,6 +263,10 @@ fn arguments(cluster: &ValidatedCluster) -> Vec<String> {
     arguments
 }
 
+pub(super) fn on_all_addresses(port: i32) -> SocketAddr {
+    (Ipv4Addr::UNSPECIFIED, port as u16).into()
+}
+
 fn token_arguments(tokens: &TokenSettings) -> Vec<String> {
     let mut options = vec![("kubernetes-audience", tokens.service_account_audience.clone())];
     if let Some(oidc) = tokens.oidc.clone() {
@@ -285,11 +291,7 @@ fn token_ca_secret(cluster: &ValidatedCluster) -> Option<String> {
 }
 
 fn tls_arguments(tls: &ClientTls) -> Vec<String> {
-    let mut arguments = vec![
-        format!("--amqps-listen=0.0.0.0:{AMQPS_PORT}"),
-        format!("--amqps-cert={CLIENT_TLS_DIR}/tls.crt"),
-        format!("--amqps-key={CLIENT_TLS_DIR}/tls.key"),
-    ];
+    let mut arguments: Vec<String> = launch::amqps(on_all_addresses(AMQPS_PORT), Path::new(CLIENT_TLS_DIR)).into();
     if tls.min_version != TlsVersion::default() {
         arguments.push(format!("--amqps-min-version={}", tls.min_version.as_str()));
     }

@@ -3,8 +3,9 @@
 use k8s_openapi::api::core::v1::{Secret, Service, ServicePort, ServiceSpec};
 use time::OffsetDateTime;
 use understudy_crds::{ServiceType, StandbyAccessSettings, ValidatedCluster};
+use understudy_proto::launch;
 
-use super::pod::{Additions, literal, mount, secret_volume};
+use super::pod::{Additions, literal, mount, on_all_addresses, secret_volume};
 use super::{BuildError, Mode, Prepared, absent, certificates, prepare, service};
 use crate::model::names::{Names, ROLE_LABEL, STANDBY_PORT, metadata, selector_labels};
 use crate::reconcile::dereference::Observed;
@@ -56,15 +57,13 @@ fn primary_service(cluster: &ValidatedCluster, access: &StandbyAccessSettings) -
 
 pub(super) fn add_to_pod(cluster: &ValidatedCluster, pod: &mut Additions) {
     if cluster.standby_access.is_some() {
-        pod.arguments.push(format!("--standby-listen=0.0.0.0:{STANDBY_PORT}"));
-        pod.arguments.push(format!("--standby-tls-dir={STANDBY_TLS_DIR}"));
+        pod.arguments.extend(launch::standby_access(on_all_addresses(STANDBY_PORT), STANDBY_TLS_DIR.as_ref()));
         pod.ports.push(PORT);
         pod.mounts.push(mount(STANDBY_TLS, STANDBY_TLS_DIR, true));
         pod.volumes.push(secret_volume(STANDBY_TLS, Names::of(&cluster.name).standby_tls_secret(), &[]));
     }
     if let Some(source) = &cluster.replica_of {
-        pod.arguments.push(format!("--replica-of={}", source.addresses.join(",")));
-        pod.arguments.push(format!("--source-tls-dir={SOURCE_TLS_DIR}"));
+        pod.arguments.extend(launch::replica_of(&source.addresses.join(","), SOURCE_TLS_DIR.as_ref()));
         for (flag, pattern) in [("--replica-queues", &source.queues), ("--replica-vhosts", &source.vhosts)] {
             pod.arguments.extend(pattern.as_deref().map(|pattern| format!("{flag}={}", literal(pattern))));
         }

@@ -53,7 +53,6 @@ pub enum MessageState {
 
 /// A stored message of a stream: one published message, or a chunk of several.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct BrowsedBlock {
     pub stored: BrowsedMessage,
     block: StreamBlock,
@@ -61,7 +60,6 @@ pub struct BrowsedBlock {
 }
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct StreamMessage {
     pub offset: u64,
     /// When it arrived, in Unix milliseconds.

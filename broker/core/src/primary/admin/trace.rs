@@ -15,7 +15,6 @@ use crate::state::vhost::{Hop, Vhost};
 const MAX_ITEMS: usize = 200;
 
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct RouteTrace {
     /// Those that would store the message.
     pub queues: Vec<ShortStr>,
@@ -26,7 +25,6 @@ pub struct RouteTrace {
 }
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct RouteStep {
     pub exchange: ShortStr,
     pub kind: ExchangeKind,

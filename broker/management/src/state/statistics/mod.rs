@@ -59,7 +59,6 @@ struct State {
 
 /// The figures of the whole cluster, as its primary has them.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Totals {
     pub stats: Stats,
     pub traffic: Traffic,

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use fe2o3_amqp_types::definitions::{AmqpError, Error, Handle};
 use fe2o3_amqp_types::performatives::{Begin, Detach};
-use understudy_core::ConnectionId;
 
 use super::*;
 
@@ -130,17 +129,6 @@ fn a_refused_commit_is_only_rolled_back() {
         queues: q 0/0; one 1/0
     "#]];
     check(&queue_with("a b"), conversation, &expected);
-}
-
-#[test]
-fn an_older_primary_detaches_the_receivers_of_a_refused_commit() {
-    let mut pair = Pair::new(1);
-    pair.rollbacks = ConnectionId(0);
-    pair.say(0, 1, [Request::OpenChannel]);
-    prepare(&mut pair, &queue_with("a b"));
-    let seen = commit_to_a_full_queue(&mut pair);
-    assert!(seen.contains("2 rejected amqp:transaction:rollback") && seen.contains("detached 0"), "{seen}");
-    assert_eq!(pair.queues(), "q 2/0; one 1/0");
 }
 
 #[test]

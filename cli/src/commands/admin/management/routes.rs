@@ -37,8 +37,8 @@ fn routes(connections: &[Value], broker_version: &str) -> Value {
     let rows = users.into_iter().map(|((route, host, version), users)| {
         json!({
             "route": route, "host": host, "version": version, "connections": users.len(), "users": BTreeSet::from_iter(users),
-            "outdated": route == "gateway" || version.is_some_and(|it| numbers(it) < numbers(broker_version)),
-            "survives_drains": (route != "gateway").then_some(matches!(route, "sidecar" | "session")),
+            "outdated": version.is_some_and(|it| numbers(it) < numbers(broker_version)),
+            "survives_drains": matches!(route, "sidecar" | "session"),
         })
     });
     rows.collect()
@@ -53,8 +53,6 @@ fn route(connection: &Value) -> (&str, &str, Option<&str>) {
     let holds_session: bool = !connection["session"].is_null() && connection["container_id"].is_null();
     match instance[..] {
         [kind, version, host] => (kind, host, Some(version)),
-        // Gateways up to 0.2.0 do not describe themselves.
-        _ if properties["understudy.gateway"] == true => ("gateway", peer, None),
         _ if holds_session => ("session", peer, None),
         _ => ("direct", peer, None),
     }
@@ -76,14 +74,12 @@ mod tests {
             through("sidecar 0.9.0 cart-1"),
             through("sidecar 0.9.0 cart-1"),
             through("shared 0.10.0 orders-gateway-1"),
-            json!({"user": "old", "peer_host": "10.0.0.1", "client_properties": {"understudy.gateway": true}}),
             json!({"user": "jms", "peer_host": "10.0.0.2", "session": 1, "container_id": "a"}),
             json!({"user": "rust", "peer_host": "10.0.0.3", "session": 2}),
         ];
         expect_test::expect![[r"
             ROUTE    HOST              VERSION  OUTDATED  CONNECTIONS  SURVIVES DRAINS  USERS
             direct   10.0.0.2          -        no        1            no               jms
-            gateway  10.0.0.1          -        yes       1            -                old
             session  10.0.0.3          -        no        1            yes              rust
             shared   orders-gateway-1  0.10.0   no        1            no               app
             sidecar  cart-1            0.9.0    yes       2            yes              app

@@ -9,7 +9,6 @@ use crate::state::State;
 
 /// The result of [`Core::consumer_progress`](crate::Core::consumer_progress).
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct ConsumerProgress {
     /// Messages per second, over the last 10 to 20 seconds.
     pub deliver_rate: f64,
