@@ -16,6 +16,9 @@ use crate::report::ClientCounts;
 #[derive(Debug, Default)]
 pub(crate) struct Bounds {
     terms: BTreeMap<Epoch, Term>,
+    /// The most consumers that the `reject-publish` queue has had at once. A client's new connection can overtake the end of its
+    /// old one. The limit counts only ready messages, so each consumer may hold a prefetch beyond it.
+    most_consumers: usize,
 }
 
 /// The `drop-head` queue under one primary.
@@ -90,7 +93,7 @@ impl Bounds {
     ///
     /// # Errors
     /// If a queue is longer than its limit allows.
-    pub(crate) fn check_lengths(&self, status: &NodeStatus, core: &Core, is_idle: bool) -> Result<(), String> {
+    pub(crate) fn check_lengths(&mut self, status: &NodeStatus, core: &Core, is_idle: bool) -> Result<(), String> {
         let RoleStatus::Primary { .. } = status.role else { return Ok(()) };
         // A drop may wait for a commit, and for the consumers.
         let has_dropped = is_idle && status.committed == core.last_index();
@@ -98,7 +101,10 @@ impl Bounds {
         for QueueStats { name, ready, unacked, consumers, .. } in core.queue_stats() {
             let (length, most) = match name.as_bytes() {
                 name if name == RING.as_bytes() && has_dropped && consumers == 0 => (ready, LIMIT.max(inherited)),
-                name if name == REFUSING.as_bytes() => (ready + unacked, LIMIT + usize::from(PREFETCH)),
+                name if name == REFUSING.as_bytes() => {
+                    self.most_consumers = self.most_consumers.max(consumers).max(1);
+                    (ready + unacked, LIMIT + self.most_consumers * usize::from(PREFETCH))
+                }
                 _ => continue,
             };
             if length > most {
