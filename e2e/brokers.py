@@ -1,12 +1,13 @@
-"""The two brokers that a suite of tests meets: `understudy dev` with three replicas, and one RabbitMQ node as the oracle.
+"""The launcher of all Python suites: `understudy dev`, a separate gateway, and RabbitMQ as the oracle.
 
-Each is a context manager: free ports on loopback, files in a temporary directory, and on leaving nothing of it runs any more.
+Both brokers are context managers. They use free ports on loopback and a temporary directory, and leave no process behind.
 """
 
-import fcntl
+import contextlib
 import json
 import os
 import queue
+import shutil
 import signal
 import socket
 import subprocess
@@ -14,9 +15,11 @@ import tempfile
 import threading
 import time
 import urllib.request
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
+
+from lib.process import Process
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 RABBITMQ_CLUSTER = os.path.join(HERE, "..", "bench", "rabbitmq-cluster")
@@ -30,6 +33,9 @@ ADMINISTRATION_SECONDS = 30
 STOP_SECONDS = 15
 # The script uses ports after the first one: for the nodes' own traffic, and for epmd.
 RABBITMQ_PORTS = (0, 10, 20)
+FIRST_SET = "set-0"
+# The commands that take one set's directory instead of the group's.
+SET_COMMANDS = ("status", "switchover")
 
 
 class BrokerError(Exception):
@@ -37,38 +43,57 @@ class BrokerError(Exception):
 
 
 class Understudy:
-    """Three brokers under one supervisor. A suite gets one of the three addresses. `arguments`: the supervisor's.
+    """A cluster or a group under one `understudy dev`, the supervisor, which gets `arguments`.
 
-    With `gateway`, suites get the gateway's address. With `kill_every`, the primary is killed at that interval in seconds.
+    In a group, the methods that speak of "the primary" act on one set, the *focus*. With one set, this is an ordinary
+    cluster, unless its directory or backup holds a group.
+
+    A suite gets the address of the broker that `choose` picks, or with `gateway` the gateway's. `first_port` fixes the
+    port of the gateway, or else of the first broker. With `kill_every`, the primary is killed at that interval in seconds.
+    The files in `home` outlive the processes.
     """
 
     name = "ours"
     title = "Understudy"
-    replicas = REPLICAS
-    sets = 1
+    # The limit of a wait for a report, in seconds.
+    timeout: float = ADMINISTRATION_SECONDS
 
     def __init__(
         self,
-        choose: Callable[[str, list[Any]], Any],
         arguments: Sequence[str] = (),
+        *,
+        replicas: int = REPLICAS,
+        sets: int = 1,
         gateway: bool = False,
+        choose: Callable[[str, list[Any]], Any] = lambda _, brokers: brokers[0],
+        first_port: int = 0,
+        management_port: int = 0,
         kill_every: float | None = None,
-        first_port: int | None = None,
+        home: Path | None = None,
     ) -> None:
-        self.choose, self.arguments = choose, arguments
-        self.first_port = first_port
-        self.gateway, self.kill_every = gateway, kill_every
-        self.kills, self.killer, self.killer_error = 0, None, None
+        self.arguments = [f"--replicas={replicas}", f"--management-port={management_port}", *arguments]
+        self.arguments += ["--amqp-port=0", f"--gateway-port={first_port}"] if gateway else [f"--amqp-port={first_port}"]
+        self.arguments += [f"--sets={sets}"] if sets > 1 else []
+        self.replicas, self.sets, self.gateway, self.choose = replicas, sets, gateway, choose
+        self.kill_every, self.kills, self.killer, self.killer_error = kill_every, 0, None, None
         self.leaving = threading.Event()
         # Administration commands bypass the gateway, so they must not overlap a periodic kill.
         self.steady = threading.RLock()
+        self.brokers: list[dict[str, Any]] = []
+        self.pids: dict[str, int] = {}
+        self.focus, self.primary, self.epoch = FIRST_SET, "", 0
+        self.gateway_address = self.management_address = ""
+        # The latest event of each kind that the supervisor has printed about the focus.
+        self.reports: dict[str, dict[str, Any]] = {}
+        self._set_reports: dict[str, dict[str, dict[str, Any]]] = {}
+        self._set_of: dict[str, str] = {}
+        self._frozen: dict[str, int] = {}
+        self._lasting_home = home
 
-    def __enter__(self) -> "Understudy":
-        self.directory = tempfile.TemporaryDirectory(prefix="understudy-suite-")
-        first = self.first_port or free_ports(range(self.sets * REPLICAS + 1))
-        self.launch(self.directory.name, first, first + self.sets * REPLICAS)
+    def __enter__(self) -> Self:
+        self.launch()
         try:
-            self.brokers = self.await_ready()
+            self.await_ready()
         except BaseException:
             self.__exit__()
             raise
@@ -77,71 +102,96 @@ class Understudy:
             self.killer.start()
         return self
 
-    def launch(self, directory: str, amqp_port: int, gateway_port: int) -> None:
-        """Starts the supervisor without waiting for it. Port 0 lets it choose."""
-        self.binary = os.path.join(os.environ["BIN_DIR"], "understudy")
-        self.brokers_directory = os.path.join(directory, "brokers")
-        self.log = os.path.join(directory, "supervisor.log")
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(
-                [self.binary, "dev", "--json", "--replicas", str(self.replicas), "--amqp-port", str(amqp_port)]
-                + ["--dir", self.brokers_directory, *self.arguments]
-                + (["--gateway-port", str(gateway_port)] if self.gateway else []),
-                stdout=subprocess.PIPE,
-                stderr=log,
-                text=True,
-                start_new_session=True,
-            )
-        self.inbox = inbox = queue.Queue()
-        output = self.process.stdout
+    def launch(self) -> None:
+        """Starts the supervisor without waiting for it."""
+        self.home = self._lasting_home or Path(tempfile.mkdtemp(prefix="understudy-suite-"))
+        self.brokers_directory, self.log = str(self.home / "brokers"), self.home / "supervisor.log"
+        self.prepare_home()
+        with self.log.open("ab") as log:
+            command = [binary("understudy"), "dev", "--json", "--dir", self.brokers_directory, *self.arguments]
+            self._process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True, start_new_session=True)
+        self._inbox = lines_of(self._process)
 
-        def read():
-            for line in output:
-                inbox.put(line)
-            inbox.put(None)
+    def prepare_home(self) -> None:
+        """A subclass may add files for the supervisor to find."""
+        self.home.mkdir(exist_ok=True)
 
-        # It goes on reading to the end, so that the supervisor never waits for a reader.
-        threading.Thread(target=read, daemon=True).start()
-        self.pids: dict[str, int] = {}
-        self.primary, self.epoch = "", 0
+    def await_ready(self) -> None:
+        self.await_report("that it is ready", lambda: bool(self.brokers), START_SECONDS)
 
-    def await_ready(self) -> list[dict[str, Any]]:
-        deadline = time.monotonic() + START_SECONDS
-        while True:
+    def await_epoch_after(self, epoch: int) -> None:
+        self.await_report(f"a primary after epoch {epoch}", lambda: self.epoch > epoch)
+
+    def await_report(self, what: str, has_come: Callable[[], bool], seconds: float | None = None) -> None:
+        """Reads the supervisor's events only until the condition holds."""
+        seconds = seconds or self.timeout
+        deadline = time.monotonic() + seconds
+        while not has_come():
             try:
-                line = self.inbox.get(timeout=max(0, deadline - time.monotonic()))
+                self._read_event(max(0, deadline - time.monotonic()))
             except queue.Empty:
-                line = None
-            if line is None:
-                with open(self.log, errors="replace") as log:
-                    raise BrokerError("`understudy dev` is not ready:\n" + log.read()[-2000:])
-            event = json.loads(line)
-            self.hear(event)
-            if event["event"] == "ready":
-                self.gateway_address = event["gateway"] if self.gateway else None
-                return event["brokers"]
+                raise self._error(f"has not reported {what} in {seconds:g} s") from None
+
+    def read_events(self) -> None:
+        """Updates the primary and the process IDs from what the supervisor has reported."""
+        while not self._inbox.empty():
+            self._read_event(None)
+
+    def _read_event(self, seconds: float | None) -> None:
+        if (line := self._inbox.get(timeout=seconds)) is None:
+            raise self._error("has exited")
+        self.hear(json.loads(line))
+
+    def _error(self, what: str) -> BrokerError:
+        return BrokerError(f"`understudy dev` in {self.home} {what}\n{self.log.read_text(errors='replace')[-2000:]}")
 
     def hear(self, event: dict[str, Any]) -> None:
+        name = event.get("set", FIRST_SET)
         match event["event"]:
             case "started":
-                self.pids[event["name"]] = event["pid"]
-            case "primary":
-                self.primary, self.epoch = event["name"], event["epoch"]
+                self.pids[event["name"]], self._set_of[event["name"]] = event["pid"], name
+            case "ready":
+                self.brokers, self.sets = event["brokers"], len(self.set_names())
+                self.gateway_address, self.management_address = event.get("gateway", ""), event["management"]
+            case kind:
+                self._set_reports.setdefault(name, {})[kind] = event
+                self.focus_on(self.focus)
+
+    def focus_on(self, name: str) -> None:
+        self.focus = name
+        self.reports |= self._set_reports.get(name, {})
+        if elected := self._set_reports.get(name, {}).get("primary"):
+            self.primary, self.epoch = elected["name"], elected["epoch"]
+
+    def set_names(self) -> list[str]:
+        return sorted(set(self._set_of.values()))
+
+    def members(self) -> list[str]:
+        """The brokers of the focus."""
+        return sorted(broker for broker, name in self._set_of.items() if name == self.focus)
+
+    def backups(self) -> list[str]:
+        return [name for name in self.members() if name != self.primary]
 
     def directory_of(self, name: str) -> str:
         """The directory with this broker's data, log and Lease."""
-        return self.brokers_directory
+        return self._directory_of_set(self._set_of[name])
 
-    def await_epoch_after(self, epoch: int) -> None:
-        """Waits until the supervisor has reported the primary of a later epoch."""
-        while self.epoch <= epoch:
-            try:
-                line = self.inbox.get(timeout=ADMINISTRATION_SECONDS)
-            except queue.Empty:
-                line = None
-            if line is None:
-                raise BrokerError(f"`understudy dev` reported no primary after epoch {epoch}")
-            self.hear(json.loads(line))
+    def focus_directory(self) -> str:
+        return self._directory_of_set(self.focus)
+
+    def _directory_of_set(self, name: str) -> str:
+        return self.brokers_directory if name == FIRST_SET else os.path.join(self.brokers_directory, "sets", name)
+
+    def address_of(self, name: str, protocol: str = "amqp") -> str:
+        """`protocol` is amqp, amqps or http."""
+        return next(broker[protocol] for broker in self.brokers if broker["name"] == name)
+
+    def primary_address(self) -> str:
+        return self.address_of(self.primary)
+
+    def primary_port(self) -> int:
+        return port_of(self.primary_address())
 
     def await_in_sync(self) -> None:
         """Waits until the latest primary is serving and all brokers are in sync with it. A resync may take as long
@@ -161,9 +211,10 @@ class Understudy:
             time.sleep(0.1)
 
     def primary_metrics(self) -> dict[str, float]:
-        address = next(broker["http"] for broker in self.brokers if broker["name"] == self.primary)
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(f"http://{address}/metrics", timeout=ADMINISTRATION_SECONDS) as response:
+        return self.metrics(self.primary)
+
+    def metrics(self, name: str) -> dict[str, float]:
+        with open_url(f"http://{self.address_of(name, 'http')}/metrics") as response:
             samples = [line.rsplit(" ", 1) for line in response.read().decode().splitlines() if line and line[0] != "#"]
         return {name: float(value) for name, value in samples}
 
@@ -190,57 +241,72 @@ class Understudy:
         if self.killer_error:
             raise BrokerError(f"the periodic kills stopped after {self.kills}: {self.killer_error!r}")
 
-    def read_events(self) -> None:
-        """Updates the primary and the process IDs from what the supervisor has reported."""
-        while not self.inbox.empty():
-            line = self.inbox.get()
-            if line is None:
-                raise BrokerError("`understudy dev` ended by itself")
-            self.hear(json.loads(line))
+    def kill(self, name: str, how: signal.Signals = signal.SIGKILL) -> None:
+        """The supervisor starts the broker again, which this does not wait for."""
+        os.kill(self.pids[name], how)
+        self._frozen.pop(name, None)
 
     def kill_primary(self) -> str:
-        """SIGKILL to the one that was last told to be the primary, whose name this returns. What follows is not waited for."""
+        """Kills the broker that was last elected, and returns its name."""
         self.read_events()
-        os.kill(self.pids[self.primary], signal.SIGKILL)
+        self.kill(self.primary)
         return self.primary
 
+    def restart(self, how: signal.Signals, *names: str) -> None:
+        """Signals these brokers, and waits until the supervisor has started them again."""
+        old = {name: self.pids[name] for name in names}
+        for name in names:
+            self.kill(name, how)
+        self.await_report(f"the start of {names}", lambda: all(self.pids[name] != old[name] for name in names))
+
     def freeze(self, name: str) -> None:
-        """Sends SIGSTOP while holding the lock of the Lease file: in 0.2.0, a broker that froze with it blocks every election."""
+        """Returns when all its threads have stopped."""
         pid = self.pids[name]
-        with Path(self.directory_of(name), "lease", "lease.lock").open("rb") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            os.kill(pid, signal.SIGSTOP)
-            deadline = time.monotonic() + ADMINISTRATION_SECONDS
-            while not is_stopped(pid):
-                if time.monotonic() > deadline:
-                    raise BrokerError(f"process {pid} did not stop in {ADMINISTRATION_SECONDS} s")
-                time.sleep(0.001)
+        os.kill(pid, signal.SIGSTOP)
+        self._frozen[name] = pid
+        deadline = time.monotonic() + ADMINISTRATION_SECONDS
+        while not is_stopped(pid):
+            if time.monotonic() > deadline:
+                raise BrokerError(f"process {pid} did not stop in {ADMINISTRATION_SECONDS} s")
+            time.sleep(0.001)
+
+    @contextlib.contextmanager
+    def frozen(self, *names: str) -> Iterator[None]:
+        """Afterwards, all frozen brokers continue, except those that the test has killed."""
+        try:
+            for name in names:
+                self.freeze(name)
+            yield
+        finally:
+            while self._frozen:
+                os.kill(self._frozen.popitem()[1], signal.SIGCONT)
+
+    def crash(self) -> None:
+        """Kills the brokers, the gateway and the supervisor, which is stopped first so that it restarts nothing."""
+        if self._process.poll() is not None:
+            return
+        self._process.send_signal(signal.SIGSTOP)
+        with contextlib.suppress(BrokerError):
+            self.read_events()
+        for pid in self.pids.values():
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        self._process.kill()
+        self._process.wait()
 
     def switch_over(self) -> None:
         """Moves the primary to a backup, and waits until the supervisor has reported the new one."""
         old = self.primary
         self.administer("switchover")
-        while self.primary == old:
-            try:
-                line = self.inbox.get(timeout=ADMINISTRATION_SECONDS)
-            except queue.Empty:
-                line = None
-            if line is None:
-                raise BrokerError("`understudy dev` reported no new primary after the switchover")
-            self.hear(json.loads(line))
+        self.await_report("a new primary after the switchover", lambda: self.primary != old)
 
     def complaints(self) -> list[str]:
-        """Errors and panics in the brokers' logs."""
-        found = []
-        for broker in self.brokers:
-            with open(os.path.join(self.directory_of(broker["name"]), broker["name"] + ".log"), errors="replace") as log:
-                found += [f"{broker['name']}: {line.rstrip()}" for line in log if " ERROR " in line or "panicked at" in line]
-        if self.gateway:
-            with open(self.log, errors="replace") as log:
-                found += [f"dev: {line.rstrip()}" for line in log if " ERROR " in line or "panicked at" in line]
-        return found
+        """Errors and panics in the brokers' logs, and in the gateway's, which is the supervisor's."""
+        names = [broker["name"] for broker in self.brokers]
+        found = [line for name in names for line in errors_in(Path(self.directory_of(name), f"{name}.log"))]
+        return found + (errors_in(self.log) if self.gateway else [])
 
-    def addresses(self):
+    def addresses(self) -> list[str]:
         """All of them, the one for a suite first."""
         first = self.choose("", self.brokers)
         return [broker["amqp"] for broker in sorted(self.brokers, key=lambda broker: broker is not first)]
@@ -248,9 +314,9 @@ class Understudy:
     def address(self, suite: str) -> tuple[int, str]:
         """The port for a suite, and in words which one it is."""
         if self.gateway:
-            return int(self.gateway_address.rsplit(":", 1)[1]), "the gateway"
+            return port_of(self.gateway_address), "the gateway"
         broker = self.choose(suite, self.brokers)
-        return int(broker["amqp"].rsplit(":", 1)[1]), f"{broker['name']}, {broker['role']}"
+        return port_of(broker["amqp"]), f"{broker['name']}, {broker['role']}"
 
     def add_user(self, name, password):
         self.administer("user", "add", name, password)
@@ -284,10 +350,8 @@ class Understudy:
         self.administer("permission", "set", user, write, read, "--topic", exchange)
 
     def administer(self, *words: str) -> str:
-        return self.administer_at(self.brokers_directory, *words)
-
-    def administer_at(self, directory: str, *words: str) -> str:
-        command = [self.binary, *words, "--dir", directory]
+        directory = self.focus_directory() if words[0] in SET_COMMANDS else self.brokers_directory
+        command = [binary("understudy"), *words, "--dir", directory]
         with self.steady:
             done = subprocess.run(command, capture_output=True, text=True, timeout=ADMINISTRATION_SECONDS)
         if done.returncode != 0:
@@ -296,17 +360,36 @@ class Understudy:
 
     def __exit__(self, *_: object) -> None:
         self.leaving.set()
-        self.terminate()
-        self.directory.cleanup()
-
-    def terminate(self) -> None:
         # The supervisor, asked to stop, stops its brokers in good order; they end with it in any case.
-        self.process.send_signal(signal.SIGTERM)
-        try:
-            self.process.wait(timeout=STOP_SECONDS)
-        except subprocess.TimeoutExpired:
-            pass
-        end_group(self.process)
+        terminate(self._process)
+        if not self._lasting_home:
+            shutil.rmtree(self.home)
+
+
+class Gateway(Process):
+    """A gateway in its own process, which a test can kill. With `tls`, its address accepts only TLS."""
+
+    def __init__(
+        self, brokers: Sequence[str], log: Path, arguments: Sequence[str], program: Path | None = None, tls: bool = False
+    ) -> None:
+        port = free_ports([0, 1])
+        self.address, self.http_address = f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}"
+        command = [str(program or binary("understudy-gateway")), f"--brokers={','.join(brokers)}", *arguments]
+        command += ["--no-plain", f"--tls-listen={self.address}"] if tls else [f"--listen={self.address}"]
+        super().__init__([*command, f"--http-listen={self.http_address}"], log, self.address)
+
+    def await_ready(self) -> None:
+        """A start waits only until it listens."""
+
+        def is_ready() -> bool:
+            with contextlib.suppress(OSError), open_url(f"http://{self.http_address}/readyz"):
+                return True
+            return False
+
+        self.await_that("readiness", is_ready)
+
+    def complaints(self) -> list[str]:
+        return errors_in(self._log)
 
 
 class RabbitMq:
@@ -417,6 +500,37 @@ class RabbitMq:
         self.script("down", RABBITMQ_START_SECONDS)
 
 
+def binary(name: str) -> Path:
+    return Path(os.environ["BIN_DIR"], name)
+
+
+def port_of(address: str) -> int:
+    return int(address.rsplit(":", 1)[1])
+
+
+def open_url(url: str) -> Any:
+    """Ignores the environment's proxy."""
+    return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=ADMINISTRATION_SECONDS)
+
+
+def errors_in(log: Path) -> list[str]:
+    with log.open(errors="replace") as lines:
+        return [f"{log.stem}: {line.rstrip()}" for line in lines if " ERROR " in line or "panicked at" in line]
+
+
+def lines_of(process: subprocess.Popen[str]) -> queue.Queue[str | None]:
+    """Its output, and then None. A thread reads to the end, so that the process never waits for a reader."""
+    inbox: queue.Queue[str | None] = queue.Queue()
+
+    def read() -> None:
+        for line in process.stdout:
+            inbox.put(line)
+        inbox.put(None)
+
+    threading.Thread(target=read, daemon=True).start()
+    return inbox
+
+
 def free_ports(offsets):
     """A port of which those at all offsets are free. Two runs at once begin to look at different places."""
     lowest, highest, stride = 20000, 30000, 25
@@ -441,6 +555,14 @@ def is_stopped(pid: int) -> bool:
     except (FileNotFoundError, ProcessLookupError):
         # A thread has just exited.
         return False
+
+
+def terminate(process: subprocess.Popen[str]) -> None:
+    """Like `end_group`, after the process has had time to stop in good order."""
+    process.terminate()
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        process.wait(timeout=STOP_SECONDS)
+    end_group(process)
 
 
 def end_group(process):

@@ -96,10 +96,10 @@ def main() -> None:
     arguments = parser.parse_args()
     if arguments.rounds < 1 or not arguments.seconds >= 0.1 or not 2 <= arguments.window <= 65535:
         parser.error("--rounds must be at least 1, --seconds at least 0.1, and --window from 2 to 65535")
-    ours = brokers.Understudy(lambda _, all_brokers: all_brokers[0], ["--management-port=0"])
+    ours = brokers.Understudy()
     with brokers.RabbitMq(nodes=brokers.REPLICAS) as peer, ours:
         ours.await_in_sync()
-        epoch, primary = ours.epoch, next(it["amqp"] for it in ours.brokers if it["name"] == ours.primary)
+        epoch, primary = ours.epoch, ours.primary_address()
         cases = [Case(ours.title, protocol, primary, list(ours.pids.values())) for protocol in ("1.0", "0-9-1")]
         nodes = [line.split() for line in peer.script("status", GRACE_SECONDS).splitlines()]
         # A quorum queue's first leader is the node that declares it.

@@ -88,7 +88,7 @@ def main() -> None:
     subjects = [*SUBJECTS, "Spring", "Migration", "Group", "BackOff"]
     with BackOffArtemis() as artemis:
         theirs, _ = run(artemis.addresses()[0], subjects)
-    with brokers.Understudy(lambda _, replicas: replicas[0]) as cluster:
+    with brokers.Understudy() as cluster:
         cluster.await_in_sync()
         set_policies(cluster)
         ours, _ = run(cluster.brokers[0]["amqp"], subjects)

@@ -13,12 +13,9 @@ import sys
 import time
 import traceback
 
+import brokers
+import gateway_mode
 from behaviour import REGISTRY, Bench
-
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.append(os.path.join(HERE, ".."))
-import brokers  # noqa: E402, since it lies beside this directory.
-import gateway_mode  # noqa: E402
 
 GROUPS = (
     "connections", "errors", "exchanges", "queues", "publishing", "consumers", "settling", "expiry", "dead_letters", "limits",
@@ -111,7 +108,7 @@ def main():
         short = surroundings == "short of disk"
         options = [f"--broker-arg=--disk-free-watermark={ENDLESS_BYTES}"] if short else []
         return [
-            brokers.Understudy(choose, options, arguments.gateway, arguments.kill_every),
+            brokers.Understudy(options, gateway=arguments.gateway, choose=choose, kill_every=arguments.kill_every),
             brokers.RabbitMq(f"disk_free_limit.absolute = {ENDLESS_BYTES}" if short else ""),
         ]
 

@@ -8,19 +8,19 @@ import json
 import os
 import queue
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
 import threading
 import time
 from dataclasses import dataclass, field
+from pathlib import Path
+
+import brokers
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-CACHE = os.environ["CLIENTS_CACHE"]
-BIN_DIR = os.environ["BIN_DIR"]
+CACHE = os.path.join(os.environ["UNDERSTUDY_CACHE"], "clients")
 
-BROKERS = 3
 # Messages of a round; so many that a prefetch of 10 turns over a few times.
 ROUND = 50
 # Messages confirmed before the kill and consumed after it.
@@ -33,8 +33,6 @@ RESUME = 20
 PATIENCE_SECONDS = 40
 # The whole scene, so that a client that hangs cannot hold a CI run.
 SCENE_SECONDS = 140
-# What a process gets from SIGTERM to SIGKILL.
-STOP_SECONDS = 10
 
 ORDINARY = ["round", "relay", "leave", "resume", "kept", "round again"]
 
@@ -74,74 +72,38 @@ class SceneError(Exception):
 
 
 class Scene:
-    """What happens comes into one inbox, from one reader thread for each process."""
+    """What the clients print comes into one inbox, from one reader thread for each."""
 
     def __init__(self, directory):
         self.directory = directory
         self.inbox = queue.Queue()
         self.deadline = time.monotonic() + SCENE_SECONDS
-        self.started = []
         self.clients = []
-        self.pids = {}
-        self.primary = None
-        self.brokers = None
+        self.cluster = brokers.Understudy(["--tls=0"], home=Path(directory))
 
-    def start(self, source, command, log, **options):
-        with open(log, "wb") as stderr:
-            process = subprocess.Popen(
-                command, stdout=subprocess.PIPE, stderr=stderr, text=True, start_new_session=True, **options
-            )
-        self.started.append(process)
-        threading.Thread(target=self.read, args=(source, process), daemon=True).start()
-        return process
-
-    def read(self, source, process):
-        for line in process.stdout:
-            self.inbox.put((source, line))
-        self.inbox.put((source, None))
+    def read(self, client):
+        for line in client.process.stdout:
+            self.inbox.put((client, line))
+        self.inbox.put((client, None))
 
     def wait(self, condition, what):
         while not condition():
             try:
-                source, line = self.inbox.get(timeout=max(0, self.deadline - time.monotonic()))
+                client, line = self.inbox.get(timeout=max(0, self.deadline - time.monotonic()))
             except queue.Empty:
                 raise SceneError(f"not within {SCENE_SECONDS} s: {what}") from None
-            if source == "brokers":
-                self.broker_event(line)
-            else:
-                client_line(source, line)
-
-    def broker_event(self, line):
-        if line is None:
-            raise SceneError("`understudy dev` ended by itself; its last words:\n" + tail(self.log("brokers")))
-        event = json.loads(line)
-        match event["event"]:
-            case "started":
-                self.pids[event["name"]] = event["pid"]
-            case "primary":
-                self.primary = event["name"]
-            case "ready":
-                self.brokers = event["brokers"]
-
-    def log(self, name):
-        return os.path.join(self.directory, name + ".log")
-
-    def start_brokers(self):
-        command = [os.path.join(BIN_DIR, "understudy"), "dev", "--json", "--replicas", str(BROKERS)]
-        data = os.path.join(self.directory, "brokers")
-        first = free_ports(2 * BROKERS)
-        ports = ["--amqp-port", str(first), f"--tls={first + BROKERS}"]
-        self.start("brokers", [*command, *ports, "--dir", data], self.log("brokers"))
-        self.wait(lambda: self.brokers is not None, "three brokers and a primary")
+            client_line(client, line)
+            # Raises an error if the supervisor has exited.
+            self.cluster.read_events()
 
     def start_client(self, name):
         command, steps = CLIENTS[name]
-        primary_first = sorted(self.brokers, key=lambda broker: broker["name"] != self.primary)
+        primary_first = sorted(self.cluster.brokers, key=lambda broker: broker["name"] != self.cluster.primary)
         tls = name.endswith("-tls")
         addresses = [broker["amqps" if tls else "amqp"] for broker in primary_first]
         scene = {
             "name": name,
-            "certificates": os.path.join(self.directory, "brokers", "amqps") if tls else None,
+            "certificates": os.path.join(self.cluster.brokers_directory, "amqps") if tls else None,
             "addresses": addresses,
             "backup": addresses[1],
             "round": ROUND,
@@ -155,14 +117,15 @@ class Scene:
             "UNDERSTUDY_SCENE": json.dumps(scene),
             "NODE_PATH": os.path.join(CACHE, "node", "node_modules"),
             "PYTHONPATH": os.path.join(HERE, "python"),
-            "PYTHONDONTWRITEBYTECODE": "1",
         }
-        client = Client(name, steps, None, self.log(name))
-        client.process = self.start(client, command, client.log, env=environment, stdin=subprocess.PIPE, cwd=self.directory)
-        self.clients.append(client)
+        log, pipe = os.path.join(self.directory, name + ".log"), subprocess.PIPE
+        with open(log, "wb") as stderr:
+            options = {"env": environment, "cwd": self.directory, "text": True, "start_new_session": True}
+            process = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=stderr, **options)
+        self.clients.append(Client(name, steps, process, log))
+        threading.Thread(target=self.read, args=self.clients[-1:], daemon=True).start()
 
-    def kill_primary(self):
-        os.kill(self.pids[self.primary], signal.SIGKILL)
+    def announce_kill(self):
         for client in self.clients:
             if client.live and not client.ended:
                 try:
@@ -172,38 +135,21 @@ class Scene:
                     pass  # It ended meanwhile; its missing steps are counted.
 
     def play(self, names):
-        self.start_brokers()
-        say("brokers", "ready", "ok", f"primary {self.primary}")
-        for name in names:
-            self.start_client(name)
-        self.wait(lambda: all(client.live or client.ended for client in self.clients), "every client at work")
-        victim = self.primary
-        self.kill_primary()
-        say("brokers", "kill -9", "ok", victim)
-        self.wait(lambda: self.primary != victim, "another primary")
-        say("brokers", "failover", "ok", f"primary {self.primary}")
-        self.wait(lambda: all(client.ended for client in self.clients), "the end of every client")
-
-    def stop(self):
-        """Ends what it started: the clients with their children, who share their sessions, then the brokers."""
-        self.end([client.process for client in self.clients])
-        # The supervisor, asked to stop, stops its brokers in good order; they end with it in any case.
-        self.end([process for process in self.started if process not in [client.process for client in self.clients]])
-
-    def end(self, processes):
-        deadline = time.monotonic() + STOP_SECONDS
-        for process in processes:
-            process.send_signal(signal.SIGTERM)
-        for process in processes:
+        with self.cluster as cluster:
+            say("brokers", "ready", "ok", f"primary {cluster.primary}")
             try:
-                process.wait(timeout=max(0, deadline - time.monotonic()))
-            except subprocess.TimeoutExpired:
-                pass
-            try:
-                os.killpg(process.pid, signal.SIGKILL)
-            except ProcessLookupError:
-                pass  # Nobody of it is left.
-            process.wait()
+                for name in names:
+                    self.start_client(name)
+                self.wait(lambda: all(client.live or client.ended for client in self.clients), "every client at work")
+                victim = cluster.kill_primary()
+                self.announce_kill()
+                say("brokers", "kill -9", "ok", victim)
+                cluster.await_report("another primary", lambda: cluster.primary != victim)
+                say("brokers", "failover", "ok", f"primary {cluster.primary}")
+                self.wait(lambda: all(client.ended for client in self.clients), "the end of every client")
+            finally:
+                for client in self.clients:
+                    brokers.terminate(client.process)
 
 
 def client_line(client, line):
@@ -229,24 +175,6 @@ def say(who, step, result, detail):
 def tail(path, lines=25):
     with open(path, errors="replace") as log:
         return "".join(log.readlines()[-lines:])
-
-
-def free_ports(count):
-    """The first of `count` free ports in a row. Two scenes at once begin to look at different places."""
-    lowest, highest = 20000, 30000
-    for step in range(0, highest - lowest, count):
-        first = lowest + (os.getpid() * 100 + step) % (highest - lowest)
-        probes = []
-        try:
-            for port in range(first, first + count):
-                probes.append(socket.create_server(("127.0.0.1", port)))
-            return first
-        except OSError:
-            continue
-        finally:
-            for probe in probes:
-                probe.close()
-    raise SceneError(f"no {count} free ports in a row between {lowest} and {highest}")
 
 
 def count(clients):
@@ -277,15 +205,13 @@ def main():
         broken = 0
         try:
             scene.play(names)
-        except SceneError as error:
+        except (SceneError, brokers.BrokerError) as error:
             broken = 1
             say("scene", "", "FAILED", str(error))
-        finally:
-            scene.stop()
         passed, failed = count(scene.clients)
         failed += broken
-        if broken and scene.brokers:
-            print(f"--- the end of what the brokers' supervisor wrote\n{tail(scene.log('brokers'))}---", file=sys.stderr)
+        if broken and scene.cluster.brokers:
+            print(f"--- the end of what the brokers' supervisor wrote\n{tail(scene.cluster.log)}---", file=sys.stderr)
     print(f"{passed} passed, {failed} failed")
     sys.exit(1 if failed else 0)
 

@@ -4,17 +4,14 @@ import base64
 import contextlib
 import http.client
 import json
-import os
-import signal
 import time
 import urllib.parse
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Any
 
 import brokers
 from failure import Failure, wait_for
-from local_group import Group
 from relay import Relay
 
 from client import wire
@@ -22,37 +19,21 @@ from client import wire
 AUTHORIZATION = {"Authorization": "Basic " + base64.b64encode(b"guest:guest").decode()}
 
 
-def port_of(address: str) -> int:
-    return int(address.rsplit(":", 1)[1])
-
-
-class Cluster(Group):
-    """An `understudy dev` on ports of its own choice, whose directory outlives it.
+class Cluster(brokers.Understudy):
+    """What the applications and events need of a cluster, mostly through the management API.
 
     In a group, the focus is the set that owns the applications' virtual host.
     """
 
     def __init__(self, home: Path, replicas: int, gateway: bool, arguments: list[str], timeout: float) -> None:
-        super().__init__(1, arguments, gateway)
-        self.home, self.replicas, self.timeout = home, replicas, timeout
-        self.brokers = []
+        super().__init__(arguments, replicas=replicas, gateway=gateway, home=home)
+        self.timeout = timeout
         self.is_copy = "--restore" in arguments or "--replica-of" in arguments
         self._reader: http.client.HTTPConnection | None = None
-        home.mkdir(exist_ok=True)
-        self.launch(str(home), 0, 0)
-
-    def await_report(self, what: str, has_come: Callable[[], bool]) -> None:
-        def obstacle() -> str | None:
-            while not has_come() and not self.inbox.empty():
-                if (line := self.inbox.get()) is None:
-                    raise Failure(f"the supervisor of {self.home.name} has exited")
-                self.hear(json.loads(line))
-            return None if has_come() else f"{self.home.name} has not reported {what}"
-
-        wait_for(obstacle, self.timeout)
+        self.launch()
 
     def await_serving(self) -> "Cluster":
-        self.brokers = self.await_ready()
+        self.await_ready()
         if self.sets > 1:
             self.focus_on(self.placement()["set"])
         return self
@@ -118,40 +99,11 @@ class Cluster(Group):
 
     def damage(self, name: str) -> tuple[int, int]:
         """How many damaged files the broker has found, and how many of them remain."""
-        address = next(broker["http"] for broker in self.brokers if broker["name"] == name)
-        with contextlib.closing(http.client.HTTPConnection(address, timeout=self.timeout)) as connection:
-            connection.request("GET", "/metrics")
-            samples = dict(line.rsplit(" ", 1) for line in connection.getresponse().read().decode().splitlines())
+        samples = self.metrics(name)
         return int(samples["understudy_damage_found_total"]), int(samples["understudy_damaged_files"])
 
-    def backups(self) -> list[str]:
-        return [name for name in self.members() if name != self.primary]
-
-    def direct_port(self) -> int:
-        return next(port_of(broker["amqp"]) for broker in self.brokers if broker["name"] == self.primary)
-
     def client_port(self) -> int:
-        return port_of(self.reports["ready"]["gateway"]) if self.gateway else self.direct_port()
-
-    def restart(self, how: signal.Signals, *names: str) -> None:
-        """Signals these brokers, and waits until the supervisor has started them again."""
-        old = {name: self.pids[name] for name in names}
-        for pid in old.values():
-            os.kill(pid, how)
-        self.await_report(f"the start of {names}", lambda: all(self.pids[name] != old[name] for name in names))
-
-    def crash(self) -> None:
-        """Kills the brokers, the gateway and the supervisor, which is stopped first so that it restarts nothing."""
-        if self.process.poll() is not None:
-            return
-        self.process.send_signal(signal.SIGSTOP)
-        while not self.inbox.empty() and (line := self.inbox.get()):
-            self.hear(json.loads(line))
-        for pid in self.pids.values():
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
-        self.process.kill()
-        self.process.wait()
+        return brokers.port_of(self.gateway_address) if self.gateway else self.primary_port()
 
     def await_following(self, epoch: int) -> None:
         """Waits until this standby follows its source's primary of that epoch."""
@@ -165,22 +117,9 @@ class Cluster(Group):
         wait_for(obstacle, self.timeout)
 
     @contextlib.contextmanager
-    def frozen(self, *names: str) -> Iterator[None]:
-        pids = {name: self.pids[name] for name in names}
-        try:
-            for name in names:
-                self.freeze(name)
-            yield
-        finally:
-            for name, pid in pids.items():
-                if self.pids[name] == pid:
-                    with contextlib.suppress(ProcessLookupError):
-                        os.kill(pid, signal.SIGCONT)
-
-    @contextlib.contextmanager
     def channel(self) -> Iterator[Any]:
         """A channel with confirms, on a short-lived direct connection."""
-        connection = wire.Connection(self.direct_port(), time.monotonic() + self.timeout)
+        connection = wire.Connection(self.primary_port(), time.monotonic() + self.timeout)
         with contextlib.closing(connection.socket):
             channel = connection.channel()
             channel.call("confirm.select")
@@ -216,17 +155,19 @@ class Cluster(Group):
         return {row["name"]: {"messages_delayed": 0} | row for row in self.read(f"queues/{vhost}?columns={columns}")}
 
     def check_balances(self) -> None:
-        """Every message that a queue has had is in it or has left for a reason. A release reports no balance."""
+        """Every message that a queue has had is in it or has left for a reason."""
         for row in self.read("queues?columns=vhost,name"):
             path = "/".join(urllib.parse.quote(row[field], safe="") for field in ("vhost", "name"))
-            if balance := self.read(f"queues/{path}?columns=message_balance", [404]).get("message_balance"):
+            queue = self.read(f"queues/{path}?columns=message_balance", [404])
+            # A queue may have been deleted since the listing.
+            if "error" not in queue:
+                balance = queue["message_balance"]
                 left = sum(count for reasons in balance["left"].values() for count in reasons.values())
                 if balance["inherited"] + balance["entered"] != balance["held"] + left:
                     raise Failure(f"the messages of queue {row['name']} do not balance: {balance}")
 
     def _connect(self) -> http.client.HTTPConnection:
-        port = port_of(self.reports["ready"]["management"])
-        return http.client.HTTPConnection("127.0.0.1", port, timeout=self.timeout)
+        return http.client.HTTPConnection(self.management_address, timeout=self.timeout)
 
     def _request(
         self,
@@ -299,7 +240,7 @@ class Deployment:
         """The far end of links and proxies, which is started on first use."""
         if not self._upstream:
             cluster = self.start("upstream").await_serving()
-            self._upstream = cluster, self.relay(cluster.direct_port())
+            self._upstream = cluster, self.relay(cluster.primary_port())
         return self._upstream[0]
 
     def upstream_uri(self) -> str:

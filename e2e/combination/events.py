@@ -14,7 +14,7 @@ from random import Random
 
 import brokers
 from comparison import Cause
-from deployment import Cluster, Deployment, port_of
+from deployment import Cluster, Deployment
 from failure import Failure, wait_for
 from relay import Relay
 from workload import Workload
@@ -273,7 +273,7 @@ def restore_drill(scene: Scene) -> None:
             f"the cluster has the messages and waiting retries {original}, but its restored backup has {restored}"
         )
     for route in scene.workload.routes:
-        route.rehearse(copy.direct_port())
+        route.rehearse(copy.primary_port())
     copy.crash()
     scene.send()
 
@@ -333,7 +333,7 @@ def move_and_kill_target(scene: Scene) -> None:
 def upgrade(scene: Scene) -> None:
     """A rolling update to the build under test. The plan places it, because only basic operations may precede it."""
     cluster = scene.cluster
-    scene.deployment.install(Path(os.environ["BIN_DIR"], "understudy-broker"))
+    scene.deployment.install(brokers.binary("understudy-broker"))
     for name in [*cluster.other_sets(), cluster.focus]:
         is_owner = name == cluster.focus
         with cluster.focused_on(name):
@@ -367,7 +367,7 @@ def start_standby(deployment: Deployment, name: str) -> tuple[Cluster, list[Rela
     source = deployment.cluster
     source.await_report("its standby ports", lambda: "source" in source.reports)
     ports = source.reports["source"]
-    relays = [deployment.relay(port_of(address)) for address in ports["addresses"].split(",")]
+    relays = [deployment.relay(brokers.port_of(address)) for address in ports["addresses"].split(",")]
     addresses = ",".join(relay.address for relay in relays)
     return deployment.start_main(name, "--replica-of", addresses, "--source-tls-dir", ports["tls_dir"]), relays
 

@@ -15,7 +15,6 @@ LONG_DELAY_MS = 3_600_000
 
 @queue_option("delayed-retry")
 def delayed_retry(_: Workload, queue: Queue, generator: Random) -> None:
-    """A release stores these arguments without effect. No message is requeued before the upgrade."""
     if generator.random() < 0.6:
         kind = generator.choice(["failed", "returned", "all", "all", None])
         growth: list[dict[str, object]] = [{}, {"x-delayed-retry-multiplier": 2}, {"x-delayed-retry-jitter": 0.5}]

@@ -158,7 +158,7 @@ class Workload:
 
     def port(self) -> int:
         cluster = self.deployment.cluster
-        return cluster.direct_port() if self.is_direct else cluster.client_port()
+        return cluster.primary_port() if self.is_direct else cluster.client_port()
 
     def channels(self) -> list[Channel]:
         return [channel for client in self.clients for channel in client.channels if channel.is_open]

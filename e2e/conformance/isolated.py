@@ -76,18 +76,16 @@ class Understudy(brokers.Understudy):
     def __init__(self, setup: Setup, gateway: bool) -> None:
         self._setup = setup
         # The TLS ports are consecutive and must end below the AMQP ports, so the suite reaches the last broker's.
-        options = [f"--tls={TLS_PORT - self.replicas + 1}", f"--management-port={HTTP_PORT}"]
-        options += [f"--broker-arg=--amqps-login-from={setup.login_from}"]
-        super().__init__(lambda _, all_brokers: all_brokers[0], options, gateway, first_port=AMQP_PORT)
+        options = [f"--tls={TLS_PORT - brokers.REPLICAS + 1}", f"--broker-arg=--amqps-login-from={setup.login_from}"]
+        super().__init__(options, gateway=gateway, first_port=AMQP_PORT, management_port=HTTP_PORT)
 
-    def launch(self, directory: str, amqp_port: int, gateway_port: int) -> None:
-        certificates = Path(directory, "brokers", "amqps")
+    def prepare_home(self) -> None:
+        certificates = Path(self.brokers_directory, "amqps")
         certificates.mkdir(parents=True)
         for name, file in CERTIFICATES.items():
             shutil.copy(self._setup.ci_directory() / "certs" / file, certificates / name)
         # Without this file, the supervisor would replace the certificates.
         (certificates / "expires").write_text(str(2**40))
-        super().launch(directory, 0 if self.gateway else AMQP_PORT, AMQP_PORT)
 
     def configure(self) -> None:
         self._setup.provision(self)

@@ -14,17 +14,16 @@ import tempfile
 import time
 import tomllib
 
+import brokers
+import gateway_mode
+import isolated
+import rabbitmq_go
+import rabbitmq_python
 import sources
 import suites
 from suites import FAILED, PASSED, SKIPPED
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.append(os.path.join(HERE, ".."))
-import brokers  # noqa: E402, since it lies beside this directory.
-import gateway_mode  # noqa: E402
-import isolated  # noqa: E402
-import rabbitmq_go  # noqa: E402
-import rabbitmq_python  # noqa: E402
 
 # What stands on the list for a test: it fails; it may fail; the suite skips it by itself; it is not even started; it does not come,
 # since one before it hangs; it ends at once, and counts as passed, without having tried anything on this broker.
@@ -186,7 +185,7 @@ def main():
         return random.Random(f"{arguments.seed} {suite}").choice(three)
 
     # The oracle first: what it shows to exist must come on ours too.
-    ours = brokers.Understudy(choose, (), arguments.gateway, arguments.kill_every)
+    ours = brokers.Understudy(gateway=arguments.gateway, choose=choose, kill_every=arguments.kill_every)
     both = (brokers.RabbitMq(), ours)
     if arguments.in_namespace:
         both = isolated.brokers_for(next(setup for setup in SETUPS if chosen[0] in setup.suites), arguments.gateway)

@@ -5,7 +5,7 @@ import os
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import brokers
@@ -106,13 +106,13 @@ class UnderstudySystem(System):
     def __init__(self, stack: contextlib.ExitStack, flags: Sequence[str] = ()) -> None:
         self.volume = Volume(stack)
         arguments = [f"--broker-arg={flag}" for flag in flags]
-        cluster = brokers.Understudy(lambda _, replicas: replicas[0], arguments, gateway=True)
-        with temporary_files_in(self.volume.path):
-            self._cluster = stack.enter_context(cluster)
+        self._cluster = cluster = stack.enter_context(
+            brokers.Understudy(arguments, gateway=True, home=self.volume.path)
+        )
         cluster.await_in_sync()
         limit = f'{{"max-length": {QUEUE_LIMIT}, "overflow": "reject-publish"}}'
         cluster.administer("policy", "set", "limited", r"^limited\.", limit, "--apply-to", "queues")
-        self.title, self.address = cluster.title, str(cluster.gateway_address)
+        self.title, self.address = cluster.title, cluster.gateway_address
         self._killed_epoch = 0
         self._reported: set[str] = set()
 
@@ -260,15 +260,6 @@ class ArtemisPairSystem(System):
     def recover(self) -> list[str]:
         await_condition("the backup to become active", self._backup.is_active)
         return []
-
-
-@contextlib.contextmanager
-def temporary_files_in(directory: Path) -> Iterator[None]:
-    before, tempfile.tempdir = tempfile.tempdir, str(directory)
-    try:
-        yield
-    finally:
-        tempfile.tempdir = before
 
 
 def await_condition(what: str, condition: Callable[[], bool], seconds: int = ALARM_SECONDS) -> None:

@@ -130,8 +130,7 @@ def idle_rates(cluster: Understudy, counter: Counter) -> dict[str, float]:
 
 def measure(cluster: Understudy, counter: Counter, workload: Workload, idle: dict[str, float]) -> tuple[int, int]:
     """The instructions per message on the primary, and on both backups together."""
-    address = next(broker["amqp"] for broker in cluster.brokers if broker["name"] == cluster.primary)
-    connection = wire.Connection(int(address.rsplit(":", 1)[1]), time.monotonic() + TIMEOUT_SECONDS)
+    connection = wire.Connection(cluster.primary_port(), time.monotonic() + TIMEOUT_SECONDS)
     channel = connection.channel()
     channel.call("queue.declare", queue="work", durable=True)
     channel.call("confirm.select")
@@ -157,7 +156,7 @@ def main() -> None:
         # With all replicas required, none that Callgrind has stalled leaves the in-sync set.
         arguments = ["--min-in-sync=3", f"--broker-bin={counter.wrapper}"]
         arguments += [f"--broker-arg={it}" for it in BROKER_ARGUMENTS]
-        with Understudy(lambda _, brokers: brokers[0], arguments) as cluster:
+        with Understudy(arguments) as cluster:
             print(f"{'instructions per message':24} {'primary':>9} {'backups':>9} {'total':>9} {'budget':>9}")
             idle = idle_rates(cluster, counter)
             for workload in WORKLOADS:

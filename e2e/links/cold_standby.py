@@ -1,10 +1,9 @@
 """Measures the takeover of the local pair in docs/shared-store.md, from a kill to the next confirm."""
 
-import os
+import contextlib
 import shutil
 import signal
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
@@ -12,14 +11,15 @@ from collections import Counter
 from pathlib import Path
 
 import brokers
+from lib.process import Process
 from traffic import Consumer, Publisher, account
 
 KILLS = 10
 FREEZE_SECONDS = 10
 
 
-def measure(directory: Path, processes: list[subprocess.Popen[bytes]]) -> None:
-    with brokers.Understudy(lambda _, all_: all_[0]) as local:
+def measure(directory: Path, stack: contextlib.ExitStack) -> None:
+    with brokers.Understudy() as local:
         shutil.copytree(Path(local.brokers_directory, "tls"), directory / "tls")
     port = brokers.free_ports(range(3))  # type: ignore[no-untyped-call]
     amqp, grpc, http = (f"127.0.0.1:{port + offset}" for offset in range(3))
@@ -27,16 +27,16 @@ def measure(directory: Path, processes: list[subprocess.Popen[bytes]]) -> None:
         --data-dir data --lease local:lease --tls-dir tls --open-guest
         --amqp-listen {amqp} --grpc-listen {grpc} --http-listen {http}"""
 
-    def start() -> None:
-        command = [os.path.join(os.environ["BIN_DIR"], "understudy-broker"), *flags.split()]
-        processes.append(subprocess.Popen(command, cwd=directory, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+    def start(name: str) -> Process:
+        command = [str(brokers.binary("understudy-broker")), *flags.split()]
+        return stack.enter_context(contextlib.closing(Process(command, directory / f"{name}.log", cwd=directory)))
 
-    start()
+    active = start("first")
     uri = f"amqp://guest:guest@{amqp}/%2F"
     publisher = Publisher(uri, "", "jobs", declares=True)
     publisher.await_more()
-    start()
-    processes[0].send_signal(signal.SIGSTOP)
+    waiting = start("second")
+    active.send_signal(signal.SIGSTOP)
     time.sleep(1)
     confirmed = len(publisher.confirmed)
     time.sleep(FREEZE_SECONDS)
@@ -45,12 +45,12 @@ def measure(directory: Path, processes: list[subprocess.Popen[bytes]]) -> None:
     takeovers = []
     for _ in range(KILLS):
         began = time.monotonic()
-        processes[-2].kill()
-        processes[-2].wait()
+        active.kill()
         # One confirm may have been on its way.
         publisher.await_more(2)
         takeovers.append(time.monotonic() - began)
-        start()
+        active, waiting = waiting, active
+        waiting.start()
         publisher.await_more()
     consumer = Consumer(uri, "jobs", Counter())
     print(f"takeover: median {statistics.median(takeovers):.2f} s, maximum {max(takeovers):.2f} s, {KILLS} kills")
@@ -60,14 +60,8 @@ def measure(directory: Path, processes: list[subprocess.Popen[bytes]]) -> None:
 
 def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped by SIGTERM"))
-    processes: list[subprocess.Popen[bytes]] = []
-    with tempfile.TemporaryDirectory(prefix="understudy-pair-") as directory:
-        try:
-            measure(Path(directory), processes)
-        finally:
-            for process in reversed(processes):
-                process.kill()
-                process.wait()
+    with tempfile.TemporaryDirectory(prefix="understudy-pair-") as directory, contextlib.ExitStack() as stack:
+        measure(Path(directory), stack)
 
 
 if __name__ == "__main__":

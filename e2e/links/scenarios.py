@@ -252,7 +252,7 @@ def migration(pair: Pair) -> str:
     received: Counter[int] = Counter()
     publisher, consumer = Publisher(pair.there, "shop", "order"), Consumer(pair.there, "orders", received)
     publisher.await_more()
-    file = os.path.join(pair.ours.directory.name, "definitions.json")
+    file = os.path.join(pair.ours.home, "definitions.json")
     pair.rabbit.administer("export_definitions", file)
     pair.ours.administer("definitions", "import", file, "--stop-links")
 
@@ -288,7 +288,7 @@ def export(pair: Pair) -> str:
     pair.ours.administer("policy", "set", "exported", "^exported$", '{"max-length": 5}', "--operator")
     pair.set("federation-upstream", "exported", {"uri": pair.there})
     pair.ours.administer("policy", "set", "exported", "^exported-proxy$", '{"proxy-upstream": "exported"}')
-    file = os.path.join(pair.ours.directory.name, "exported.json")
+    file = os.path.join(pair.ours.home, "exported.json")
     pair.ours.administer("definitions", "export", file, "--for-rabbitmq")
     pair.rabbit.administer("import_definitions", file)
     pair.rabbit.set_password("exported", "again")
@@ -351,7 +351,7 @@ def main() -> None:
     if not set(names) <= set(scenarios):
         sys.exit(f"the scenarios are: {', '.join(scenarios)}")
     os.environ["RABBITMQ_CLUSTER_PLUGINS"] = "rabbitmq_shovel,rabbitmq_federation"
-    with brokers.Understudy(lambda _, all_: all_[0]) as ours, brokers.RabbitMq() as rabbit:
+    with brokers.Understudy() as ours, brokers.RabbitMq() as rabbit:
         pair = Pair(ours, rabbit)
         for name in names:
             try:

@@ -85,7 +85,7 @@ def compare(chosen: Sequence[Any], only: str | None, directory: str) -> bool:
     exceptions = tomllib.loads((HERE / "exceptions.toml").read_text())
     os.environ["RABBITMQ_CLUSTER_PLUGINS"] = RABBITMQ_PLUGINS
     oracle = brokers.RabbitMq(RABBITMQ_SETTINGS, AMQP_PORT)
-    ours = brokers.Understudy(lambda _, all_: all_[0], ["--management-port", str(HTTP_PORT)], first_port=AMQP_PORT)
+    ours = brokers.Understudy(first_port=AMQP_PORT, management_port=HTTP_PORT)
     # RabbitMQ is first, so that every test it ran can be required of Understudy.
     both: list[Any] = [oracle, ours]
     played = [broker for broker in both if only in (None, broker.name)]

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from behaviours import amqp
-from brokers import Understudy, free_ports
+from brokers import Understudy
 
 # That module has no type annotations.
 wire: Any = amqp
@@ -32,17 +32,14 @@ def routes() -> list[tuple[str, str]]:
 
 class Probed(Understudy):
     def __init__(self, replicas: int, arguments: Sequence[str] = ()) -> None:
-        first = free_ports(range(10))  # type: ignore[no-untyped-call]
-        self.replicas, self.api_port = replicas, first + 5
-        options = ["--management-port", str(self.api_port), "--broker-arg=--login-failure-delay-ms=0", *arguments]
-        super().__init__(lambda _, brokers: brokers[0], options, first_port=first)
+        super().__init__(["--broker-arg=--login-failure-delay-ms=0", *arguments], replicas=replicas)
 
     def send(
         self, user: str, method: str, path: str, body: bytes = b"", content_type: str = "application/json"
     ) -> tuple[int, bytes]:
         login = f"{user}:{user if user == 'guest' else PASSWORD}".encode()
         headers = {"Authorization": "Basic " + base64.b64encode(login).decode(), "Content-Type": content_type}
-        connection = http.client.HTTPConnection("127.0.0.1", self.api_port, timeout=TIMEOUT_SECONDS)
+        connection = http.client.HTTPConnection(self.management_address, timeout=TIMEOUT_SECONDS)
         try:
             connection.request(method, "/api/" + path, body, headers)
             response = connection.getresponse()
@@ -63,10 +60,6 @@ class Probed(Understudy):
     def connect(self, user: str, seconds: float) -> Any:
         """An AMQP connection to the primary that may be used for this long."""
         return wire.Connection(self.primary_port(), time.monotonic() + seconds, user=user, password=PASSWORD)
-
-    def primary_port(self) -> int:
-        address = next(broker["amqp"] for broker in self.brokers if broker["name"] == self.primary)
-        return int(address.rsplit(":", 1)[1])
 
     def threads(self, name: str | None = None) -> list[Path]:
         """The primary's threads, or those of one name."""

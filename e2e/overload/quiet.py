@@ -7,8 +7,8 @@ import time
 from collections.abc import Callable, Iterator
 
 from connections import DISCONNECTS, REFUSALS, Endpoint, Refused, body_of, sections
+from lib.process import Failure
 from system import ROUTES, System, percentile
-from xa.processes import Failure
 
 TENANT = "quiet"
 PAUSE_SECONDS = 0.1

@@ -31,6 +31,7 @@ from pathlib import Path
 import failure
 from brokers import BrokerError
 from fillers import FILLERS
+from lib.process import WAIT_SECONDS, Failure, await_that
 from misbehaviours import MISBEHAVIOURS
 from quiet import QuietTenant
 from soak import FAULTS as SOAK_FAULTS
@@ -38,7 +39,6 @@ from soak import Soak
 from system import BROKERS, ROUTES, System
 from tenant import Tenant
 from worker import Worker
-from xa.processes import WAIT_SECONDS, Failure, await_that
 
 FAULTS = ("kill-primary", "kill-backup", "kill-gateway", "kill-all", "restart-primary", "wipe-backup")
 FAILURES = (Failure, failure.Failure, BrokerError, subprocess.TimeoutExpired)

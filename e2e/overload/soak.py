@@ -11,8 +11,8 @@ from collections.abc import Callable
 from floors import Floors
 from key_ledger import Ledger, Rules
 from key_load import Load
+from lib.process import Failure
 from system import BROKERS, GATEWAY, System
-from xa.processes import Failure
 
 # These spare the gateway, and the survivor if the role is placed first.
 FAULTS = ("kill-primary", "kill-backup", "restart-primary", "wipe-backup")

@@ -19,8 +19,7 @@ import brokers
 import cgroups
 import volumes
 from connections import PASSWORD
-from local_group import Group
-from xa.processes import Process, await_that
+from lib.process import await_that
 
 ROUTES = ("primary", "backup", "gateway")
 BROKERS, GATEWAY = ("dev-0", "dev-1", "dev-2"), "gateway"
@@ -52,12 +51,12 @@ WITH_OWN_MEMINFO = """unshare --mount sh -c 'mount --bind "$0" /proc/meminfo && 
 SQUEEZED_BYTES = 4 << 20
 
 
-class System(Group):
+class System(brokers.Understudy):
     def __init__(
         self, stack: contextlib.ExitStack, home: Path, limit: int, volume: int | None, may_squeeze: bool
     ) -> None:
         self._home, self._limit, wrapper = home, limit, home / "in-cgroup"
-        super().__init__(1, [f"--broker-bin={wrapper}"], gateway=False)
+        super().__init__([f"--broker-bin={wrapper}"], home=home)
         self._groups = stack.enter_context(cgroups.limited([*BROKERS, GATEWAY], limit))
         joins = "\n".join(f"  {name}) echo $$ >{shlex.quote(str(it.procs))} ;;" for name, it in self._groups.items())
         launcher = WITH_OWN_MEMINFO.format(home=shlex.quote(str(home))) if may_squeeze else ""
@@ -74,12 +73,13 @@ class System(Group):
         self._signalled: set[int] = set()
         self._restarted: Sequence[str] = ()
         self._expects_election = True
-        self.launch(str(home), 0, 0)
-        stack.callback(self.terminate)
-        self.brokers = self.await_ready()
+        stack.enter_context(self)
         self.await_in_sync()
+        # The operator gives the buffers this share of the limit.
+        gateway = brokers.Gateway(self.addresses(), home / "gateway.log", [f"--max-buffer-bytes={limit // 4}"], wrapper)
+        self._gateway = stack.enter_context(contextlib.closing(gateway))
         self._addresses = {broker["name"]: broker for broker in self.brokers}
-        self._gateway = stack.enter_context(contextlib.closing(self._start_gateway(wrapper, limit)))
+        self._addresses[GATEWAY] = {"amqp": gateway.address, "http": gateway.http_address}
 
         self._peak_bytes: dict[str, int] = defaultdict(int)
         self._recent_bytes: dict[str, int] = defaultdict(int)
@@ -90,14 +90,6 @@ class System(Group):
         sampler.start()
         stack.callback(sampler.join)
         stack.callback(self.leaving.set)
-
-    def _start_gateway(self, wrapper: Path, limit: int) -> Process:
-        port = brokers.free_ports([0, 1])  # type: ignore[no-untyped-call]
-        own = self._addresses[GATEWAY] = {"amqp": f"127.0.0.1:{port}", "http": f"127.0.0.1:{port + 1}"}
-        command = [str(wrapper), "--brokers=" + ",".join(broker["amqp"] for broker in self.brokers)]
-        # The operator gives the buffers this share of the limit.
-        command += [f"--listen={own['amqp']}", f"--http-listen={own['http']}", f"--max-buffer-bytes={limit // 4}"]
-        return Process(command, self._home / "gateway.log", own["amqp"])
 
     def hear(self, event: dict[str, Any]) -> None:
         if event["event"] == "started" and (ended := self.pids.get(event["name"])) is not None:
@@ -122,8 +114,7 @@ class System(Group):
         return kills + self._problems + ([] if self._groups[GATEWAY].pids() else ["the gateway exited by itself"])
 
     def complaints(self) -> list[str]:
-        lines = (self._home / "gateway.log").read_text(errors="replace").splitlines()
-        return super().complaints() + [f"gateway: {it}" for it in lines if " ERROR " in it or "panicked at" in it]
+        return super().complaints() + self._gateway.complaints()
 
     def process_of(self, route: str) -> str:
         """Like a Service, the backup route avoids a broker that may still be starting."""
@@ -131,7 +122,7 @@ class System(Group):
         return {"primary": self.primary, "backup": backup, "gateway": GATEWAY}[route]
 
     def port(self, route: str) -> int:
-        return int(self._addresses[self.process_of(route)]["amqp"].rsplit(":", 1)[1])
+        return brokers.port_of(self._addresses[self.process_of(route)]["amqp"])
 
     def add_tenant(self, name: str) -> None:
         self.administer("vhost", "add", name)
@@ -182,7 +173,7 @@ class System(Group):
                 # The directory may be a mount point.
                 for entry in Path(self.brokers_directory, name).iterdir():
                     shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
-            os.kill(self.pids[name], signal.SIGTERM if action == "restart" else signal.SIGKILL)
+            self.kill(name, signal.SIGTERM if action == "restart" else signal.SIGKILL)
 
     def squeeze_backup(self) -> None:
         """The backup that serves no route finds less memory than it uses, and so raises the memory alarm."""

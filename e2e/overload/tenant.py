@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from connections import DISCONNECTS, REFUSALS, Endpoint
-from xa.processes import WAIT_SECONDS, Failure
+from lib.process import WAIT_SECONDS, Failure
 
 # A client yields whenever it has added to the load.
 Client = Callable[[Endpoint], Iterator[None]]

@@ -5,7 +5,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from xa.processes import Failure
+from lib.process import Failure
 
 
 @contextlib.contextmanager

@@ -3,8 +3,8 @@
 import time
 
 from connections import DISCONNECTS, REFUSALS, Endpoint, message
+from lib.process import WAIT_SECONDS, Failure
 from system import System
-from xa.processes import WAIT_SECONDS, Failure
 
 TENANT = "worker"
 QUEUE, REJECTED = "backlog", "rejected"

@@ -19,11 +19,10 @@ import threading
 import time
 from dataclasses import dataclass, field
 
+import brokers
+
 HERE = os.path.dirname(os.path.abspath(__file__))
-CACHE = os.environ["PROGRAMS_CACHE"]
-sys.path.append(os.path.join(HERE, ".."))
-import brokers  # noqa: E402, since it lies beside this directory.
-import local_group  # noqa: E402
+CACHE = os.path.join(os.environ["UNDERSTUDY_CACHE"], "programs")
 
 # Most of them wait for something to be due.
 AT_ONCE = 2
@@ -116,8 +115,8 @@ class Play:
     def converse(self, directory, log):
         addresses = self.broker.addresses()[: 1 if self.name in ONE_ADDRESS else None]
         given = {"addresses": addresses, "kills": self.kills, "directory": directory, "oracle": self.broker.name == "oracle"}
-        if isinstance(self.broker, local_group.Group):
-            given |= {"addresses": [self.broker.gateway_address], "management": self.broker.reports["ready"]["management"]}
+        if self.name in GROUPS and self.broker.name == "ours":
+            given |= {"addresses": [self.broker.gateway_address], "management": self.broker.management_address}
         environment = {
             **os.environ,
             "UNDERSTUDY_PROGRAM": json.dumps(given),
@@ -134,14 +133,7 @@ class Play:
                 cwd=directory,
                 start_new_session=True,
             )
-        inbox = queue.Queue()
-
-        def read():
-            for line in process.stdout:
-                inbox.put(line)
-            inbox.put(None)
-
-        threading.Thread(target=read, daemon=True).start()
+        inbox = brokers.lines_of(process)
         deadline = time.monotonic() + LIMIT_SECONDS
         try:
             while (line := self.next(inbox, deadline)) is not None:
@@ -268,10 +260,10 @@ def main():
         if arguments.oracle:
             broker = brokers.RabbitMq()
         elif name in GROUPS:
-            broker = local_group.Group(GROUPS[name], [scrub], gateway=True)
+            broker = brokers.Understudy([scrub], sets=GROUPS[name], gateway=True)
         else:
             order = random.Random(f"{arguments.seed} {name}")
-            broker = brokers.Understudy(lambda _, three: order.choice(three), [scrub])
+            broker = brokers.Understudy([scrub], choose=lambda _, three: order.choice(three))
         done = Play(name, broker, not (arguments.oracle or arguments.no_kill)).run()
         done.finish()
         killed = f", killed {', '.join(done.killed)}" if done.killed else ""

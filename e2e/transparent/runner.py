@@ -5,7 +5,6 @@ Faults do not overlap: the next one starts after all brokers are in sync and eve
 
 import argparse
 import contextlib
-import os
 import random
 import shutil
 import signal
@@ -83,21 +82,17 @@ class Run:
         self._cluster.await_epoch_after(epoch)
 
     def _freeze(self, epoch: int) -> None:
-        pid = self._cluster.pids[self._cluster.primary]
-        try:
-            self._cluster.freeze(self._cluster.primary)
+        with self._cluster.frozen(self._cluster.primary):
             self._cluster.await_epoch_after(epoch)
             # Usually the clients must recover while the old primary is frozen. Otherwise it wakes during their resume.
             if self._random.random() < 0.75:
                 self._workloads.await_progress()
                 time.sleep(self._random.uniform(0, MAX_DELAY_SECONDS))
-        finally:
-            os.kill(pid, signal.SIGCONT)
 
 
 def play(cluster: brokers.Understudy, arguments: argparse.Namespace) -> list[str]:
     """Returns the problems found."""
-    directory = Path(cluster.directory.name)
+    directory = cluster.home
     port, description = cluster.address("")
     print(f"seed {arguments.seed}; clients connect to 127.0.0.1:{port} ({description})", flush=True)
     problems, clients = [], []
@@ -140,7 +135,7 @@ def main() -> None:
     if arguments.faults < 1:
         parser.error("--faults must be at least 1")
     try:
-        with brokers.Understudy(lambda _, all_brokers: all_brokers[0], gateway=not arguments.direct) as cluster:
+        with brokers.Understudy(gateway=not arguments.direct) as cluster:
             problems = play(cluster, arguments)
     except brokers.BrokerError as error:
         sys.exit(str(error))

@@ -93,12 +93,11 @@ def main() -> None:
     options = parser.parse_args()
     if not all(value >= 1 for value in (options.rounds, options.seconds, options.warm_up)):
         parser.error("--rounds, --seconds and --warm-up must be at least 1")
-    ours = brokers.Understudy(lambda _, replicas: replicas[0], ["--management-port=0"])
-    ours.replicas = 2
+    ours = brokers.Understudy(replicas=2)
     with ours, contextlib.ExitStack() as stack:
         pair = start_pair(stack, options.artemis)
         ours.await_in_sync()
-        epoch, primary = ours.epoch, next(it["amqp"] for it in ours.brokers if it["name"] == ours.primary)
+        epoch, primary = ours.epoch, ours.primary_address()
         earlier = warnings_of(pair)
         uris = {ours.title: f"amqp://{primary}", pair[0].title: f"tcp://{pair[0].addresses()[0]}"}
         summary = compare([Side(stack, title, uri) for title, uri in uris.items()], options)

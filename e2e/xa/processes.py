@@ -1,4 +1,4 @@
-"""The processes beside the brokers. Each can be killed, and started again with the same port and data."""
+"""PostgreSQL and the application. Each can be killed, and started again with the same port and data."""
 
 import contextlib
 import os
@@ -8,72 +8,11 @@ import signal
 import subprocess
 import tempfile
 import threading
-import time
-from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
 import brokers
-
-WAIT_SECONDS = 60
-
-
-class Failure(Exception):
-    pass
-
-
-def await_that(
-    what: str, condition: Callable[[], object], interval: float = 0.01, seconds: float = WAIT_SECONDS
-) -> None:
-    deadline = time.monotonic() + seconds
-    while not condition():
-        if time.monotonic() > deadline:
-            raise Failure(f"waited {seconds} s for {what}")
-        time.sleep(interval)
-
-
-def free_port() -> int:
-    return int(brokers.free_ports([0]))  # type: ignore[no-untyped-call]
-
-
-class Process:
-    def __init__(self, command: Sequence[str], log: Path, ready: str = "", **options: Any) -> None:
-        """A start waits for the text `ready` in the log. `options` are those of Popen."""
-        self._command, self._log, self._ready, self._options = command, log, ready, options
-        self.start()
-
-    def start(self) -> None:
-        with self._log.open("ab") as log:
-            offset = log.tell()
-            self._process = subprocess.Popen(self._command, stderr=log, text=True, **self._options)
-        try:
-            self.await_that("a start", lambda: self._ready.encode() in self._log.read_bytes()[offset:])
-        except BaseException:
-            self.close()
-            raise
-
-    def await_that(self, what: str, condition: Callable[[], object]) -> None:
-        await_that(f"{what} ({self._log.stem})", lambda: self._process.poll() is not None or condition(), 0.002)
-        if self._process.returncode is not None:
-            raise Failure(f"{self._log.stem} exited:\n{self._log.read_text(errors='replace')[-2000:]}")
-
-    def kill(self) -> None:
-        self._process.kill()
-        if (status := self._process.wait()) != -signal.SIGKILL:
-            raise Failure(f"{self._log.stem} had exited with status {status} before the kill")
-
-    def close(self) -> None:
-        self._process.kill()
-        self._process.wait()
-
-
-class Gateway(Process):
-    def __init__(self, addresses: Sequence[str], logs: Path) -> None:
-        self.address = f"127.0.0.1:{free_port()}"
-        command = [f"{os.environ['BIN_DIR']}/understudy-gateway", f"--brokers={','.join(addresses)}"]
-        # Each kill makes the test wait for this timeout.
-        command += [f"--listen={self.address}", "--session-timeout-ms=2000"]
-        super().__init__(command, logs / "gateway.log", self.address)
+from lib.process import WAIT_SECONDS, Failure, Process
 
 
 class Database(Process):
@@ -82,7 +21,7 @@ class Database(Process):
     def __init__(self, logs: Path) -> None:
         self._binaries = max(Path("/usr/lib/postgresql").glob("*/bin/postgres")).parent
         self._data = tempfile.TemporaryDirectory(prefix="understudy-postgres-")
-        data, port = self._data.name, free_port()
+        data, port = self._data.name, brokers.free_ports([0])  # type: ignore[no-untyped-call]
         self.url = f"postgresql://127.0.0.1:{port}/postgres?user=test&sslmode=disable"
         options: dict[str, Any] = {"cwd": data}
         if os.geteuid() == 0:

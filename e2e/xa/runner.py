@@ -14,7 +14,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from audit import RESOURCES, transfers_in
-from processes import Failure, await_that, require_success
+from lib.process import Failure, await_that
+from processes import require_success
 from system import IN_DOUBT, VICTIMS, System
 
 ENDINGS = ("commit", "veto", "abort")

@@ -2,8 +2,6 @@
 
 import contextlib
 import itertools
-import os
-import signal
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -13,7 +11,8 @@ from typing import Any
 import brokers
 from audit import RESOURCES, Contents, transfers_in, violations
 from behaviours import amqp
-from processes import WAIT_SECONDS, Application, Database, Failure, Gateway, await_that, require_success
+from lib.process import WAIT_SECONDS, Failure, await_that
+from processes import Application, Database, require_success
 
 # With "primary-direct", the application connects to the primary, and otherwise to the gateway.
 VICTIMS = ("primary", "primary-direct", "gateway", "database", "manager")
@@ -22,16 +21,13 @@ IN_DOUBT = "understudy_xa_branches_in_doubt"
 
 class System:
     def __init__(self, stack: contextlib.ExitStack, directory: Path) -> None:
-        self._cluster = brokers.Understudy(lambda _, replicas: replicas[0], ["--management-port=0"])
-        self._cluster.launch(str(directory), 0, 0)
-        stack.callback(self._cluster.terminate)
-        self._cluster.brokers = self._cluster.await_ready()
-        addresses = [broker["amqp"] for broker in self._cluster.brokers]
-        self._gateway = stack.enter_context(contextlib.closing(Gateway(addresses, directory)))
+        self._cluster = stack.enter_context(brokers.Understudy(home=directory))
+        # Each kill makes the test wait for this timeout.
+        gateway = brokers.Gateway(self._cluster.addresses(), directory / "gateway.log", ["--session-timeout-ms=2000"])
+        self._gateway = stack.enter_context(contextlib.closing(gateway))
         self._database = stack.enter_context(contextlib.closing(Database(directory)))
         self.application = stack.enter_context(contextlib.closing(Application(self._database, directory)))
         self._processes = {"gateway": self._gateway, "database": self._database, "manager": self.application}
-        self._directory = directory
         self._numbers = itertools.count()
         self.totals: Counter[str] = Counter()
         # Both since the last audit.
@@ -45,7 +41,7 @@ class System:
                 channel.call("queue.declare", queue=queue, durable=True)
 
     def uri(self, victim: str = "", prefetch: int = 0) -> str:
-        address = self._primary_address() if victim == "primary-direct" else self._gateway.address
+        address = self._cluster.primary_address() if victim == "primary-direct" else self._gateway.address
         return f"amqp://{address}?jms.prefetchPolicy.all={prefetch}"
 
     def publish(self, count: int) -> None:
@@ -82,18 +78,10 @@ class System:
         if found != expected:
             raise Failure(f"branches, receipts and rows are {found}, but the steps imply {expected}")
 
-    @contextlib.contextmanager
-    def withholding_answers(self) -> Iterator[None]:
+    def withholding_answers(self) -> contextlib.AbstractContextManager[None]:
         """Freezes the backups, so that the primary carries out requests but cannot answer them."""
         self._cluster.read_events()
-        backups = self._cluster.pids.keys() - {self._cluster.primary}
-        try:
-            for backup in backups:
-                self._cluster.freeze(backup)
-            yield
-        finally:
-            for backup in backups:
-                os.kill(self._cluster.pids[backup], signal.SIGCONT)
+        return self._cluster.frozen(*self._cluster.backups())
 
     def metric(self, name: str) -> float:
         return self._cluster.primary_metrics()[name]
@@ -144,8 +132,7 @@ class System:
             raise Failure(f"after recovery: {broken}")
         # A message that is neither ready nor in a branch escapes the audit.
         await_that("empty queues", lambda: self.metric("rabbitmq_queue_messages") == 0)
-        lines = (self._directory / "gateway.log").read_text(errors="replace").splitlines()
-        if errors := self._cluster.complaints() + [it for it in lines if " ERROR " in it or "panicked at" in it]:
+        if errors := self._cluster.complaints() + self._gateway.complaints():
             raise Failure("errors in the logs:\n" + "\n".join(errors))
 
     def _branches(self) -> list[str]:
@@ -158,12 +145,9 @@ class System:
                 entries.append(answer.message.headers["entry"])
         return entries
 
-    def _primary_address(self) -> str:
-        return str(next(it["amqp"] for it in self._cluster.brokers if it["name"] == self._cluster.primary))
-
     @contextlib.contextmanager
     def _channel(self) -> Iterator[Any]:
-        port, deadline = int(self._primary_address().split(":")[1]), time.monotonic() + WAIT_SECONDS
+        port, deadline = self._cluster.primary_port(), time.monotonic() + WAIT_SECONDS
         connection: Any = amqp.Connection(port, deadline)  # type: ignore[no-untyped-call]
         yield connection.channel()
         connection.close()

@@ -9,7 +9,7 @@ import brokers
 from lib import junit
 
 SUBJECTS = {"XaResourceTests", "XaReconnectTests", "XaPoolTests", "XaJoinTests", "XaAtomikosTests"}
-cluster = brokers.Understudy(lambda _, replicas: replicas[0], gateway=True)
+cluster = brokers.Understudy(gateway=True)
 
 
 def setUpModule():
@@ -22,7 +22,7 @@ class Xa(unittest.TestCase):
     def java(self, *arguments):
         # Narayana and Atomikos write their logs to the working directory.
         command = ["java", "-XX:TieredStopAtLevel=1", *arguments]
-        done = subprocess.run(command, cwd=cluster.directory.name, capture_output=True, text=True, timeout=120)
+        done = subprocess.run(command, cwd=cluster.home, capture_output=True, text=True, timeout=120)
         self.assertEqual((done.returncode, cluster.complaints()), (0, []), done.stdout + done.stderr)
         return done.stdout.splitlines(), done.stderr
 
@@ -35,13 +35,10 @@ class Xa(unittest.TestCase):
         # The executable counts as used memory, and its size depends on the build.
         status = Path(f"/proc/{cluster.pids[cluster.primary]}/status").read_text()
         watermark = int(status.split("RssFile:")[1].split()[0]) * 1024 + 48 * 2**20
-        small = brokers.Understudy(
-            cluster.choose, [f"--broker-arg=--memory-limit={watermark * 100 // 80}"], gateway=True
-        )
-        small.replicas = 1
-        with small:
+        limit = f"--broker-arg=--memory-limit={watermark * 100 // 80}"
+        with brokers.Understudy([limit], replicas=1, gateway=True) as small:
             self.check(small.gateway_address, {"XaAlarmTests"})
-            logs = "".join(log.read_text() for log in Path(small.directory.name).rglob("*.log"))
+            logs = "".join(log.read_text() for log in small.home.rglob("*.log"))
             self.assertIn("is low on memory", logs)
 
     def test_example(self):
@@ -50,7 +47,7 @@ class Xa(unittest.TestCase):
         self.assertEqual(lines, ["in doubt: 1", "before the commit: null", "after the commit: hello"])
 
     def test_on_the_primary(self):
-        self.check(next(each["amqp"] for each in cluster.brokers if each["name"] == cluster.primary))
+        self.check(cluster.primary_address())
 
     def test_through_the_gateway(self):
         self.check(cluster.gateway_address)

@@ -3,11 +3,11 @@
 import base64
 import json
 import os
+import signal
 import subprocess
 import tempfile
 import time
 import unittest
-import urllib.request
 import uuid
 from pathlib import Path
 
@@ -34,40 +34,26 @@ def setUpModule():
     (home / "keys.json").write_text(json.dumps({"keys": [key]}))
     flags = [f"token-issuer={ISSUER}", f"token-audience={AUDIENCE}", f"token-jwks-file={home}/keys.json"]
     options = [f"--broker-arg=--{flag}" for flag in (*flags, "login-failure-delay-ms=0")]
-    cluster = unittest.enterModuleContext(brokers.Understudy(None, ["--tls=0", "--management-port=0", *options]))
+    cluster = unittest.enterModuleContext(brokers.Understudy(["--tls=0", *options]))
     cluster.await_in_sync()
     for name in ("alice", "bob"):
         cluster.administer("user", "add", f"oidc:{name}", "--no-password")
         cluster.set_permission(f"oidc:{name}", "^open", ".*", "^open")
     certificates = Path(cluster.brokers_directory, "amqps")
-    gateway = Gateway()
+    gateway = start_gateway()
 
 
-class Gateway:
-    """A gateway process with TLS on both sides."""
-
-    def __init__(self):
-        port = brokers.free_ports(range(2))
-        self.address, self.log = f"127.0.0.1:{port}", home / f"gateway-{port}.log"
-        command = [f"{os.environ['BIN_DIR']}/understudy-gateway", "--no-plain", f"--tls-listen={self.address}"]
-        command += [f"--tls-cert={certificates}/tls.crt", f"--tls-key={certificates}/tls.key"]
-        command += ["--brokers", ",".join(it["amqps"] for it in cluster.brokers), f"--broker-ca={certificates}/ca.crt"]
-        command += [f"--http-listen=127.0.0.1:{port + 1}", "--drain-timeout-ms=3000", "--accept-delay-ms=0"]
-        # No session expires during a test.
-        command += ["--session-timeout-ms=300000"]
-        with self.log.open("wb") as log:
-            self.process = subprocess.Popen(command, stderr=log)
-        unittest.addModuleCleanup(self.process.wait)
-        unittest.addModuleCleanup(self.process.kill)
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        deadline = time.monotonic() + TIMEOUT_SECONDS
-        while self.process.poll() is None and time.monotonic() < deadline:
-            try:
-                with opener.open(f"http://127.0.0.1:{port + 1}/readyz", timeout=TIMEOUT_SECONDS):
-                    return
-            except OSError:
-                time.sleep(0.02)
-        raise brokers.BrokerError(f"the gateway is not ready:\n{self.log.read_text()}")
+def start_gateway():
+    """It has TLS on both sides."""
+    options = [f"--tls-cert={certificates}/tls.crt", f"--tls-key={certificates}/tls.key"]
+    options += [f"--broker-ca={certificates}/ca.crt", "--drain-timeout-ms=3000", "--accept-delay-ms=0"]
+    # No session expires during a test.
+    options += ["--session-timeout-ms=300000"]
+    addresses = [it["amqps"] for it in cluster.brokers]
+    started = brokers.Gateway(addresses, home / f"gateway-{uuid.uuid4()}.log", options, tls=True)
+    unittest.addModuleCleanup(started.close)
+    started.await_ready()
+    return started
 
 
 class ManagementPair(LinkOption):
@@ -197,12 +183,12 @@ class Access(unittest.TestCase):
         self.assert_works_as("oidc:alice", pairs["gateway"][0])
 
     def test_a_drain_settles_what_it_has_read_and_requeues_deliveries(self):
-        draining, queue = Gateway(), f"open-{uuid.uuid4()}"
+        draining, queue = start_gateway(), f"open-{uuid.uuid4()}"
         connection = self.connect(draining.address, "guest")
         sender, receiver = connection.create_sender(queue), connection.create_receiver(queue, credit=0)
         sent = [sender.send(Message(0))]
         self.assertEqual(receiver.receive().body, 0)
-        draining.process.terminate()
+        draining.send_signal(signal.SIGTERM)
         deadline = time.monotonic() + TIMEOUT_SECONDS
         with self.assertRaisesRegex(ConnectionClosed, "amqp:connection:forced"):
             while time.monotonic() < deadline:
@@ -210,7 +196,7 @@ class Access(unittest.TestCase):
                 connection.wait(lambda: len(sent) < 4 or sent[-4].remote_state)
         accepted = [number for number, delivery in enumerate(sent) if delivery.remote_state == Delivery.ACCEPTED]
         connection.close()
-        self.assertEqual(draining.process.wait(TIMEOUT_SECONDS), 0)
+        self.assertEqual(draining.exit_status(TIMEOUT_SECONDS), 0)
 
         connection = self.connect(gateway.address, "guest")
         connection.create_sender(queue).send(Message("end"))

@@ -15,11 +15,7 @@ from proton import ConnectionException, Delivery, Described, Message, Timeout, s
 from proton.reactor import AtMostOnce, Filter, Selector
 from proton.utils import BlockingConnection, ConnectionClosed, LinkDetached
 
-FIRST_PORT = brokers.free_ports(range(5))
-API_PORT = FIRST_PORT + 4
-cluster = brokers.Understudy(
-    lambda _, all_brokers: all_brokers[0], [f"--management-port={API_PORT}"], gateway=True, first_port=FIRST_PORT
-)
+cluster = brokers.Understudy(gateway=True)
 
 
 def setUpModule():
@@ -34,14 +30,14 @@ def setUpModule():
 
 
 def read_api(path):
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", API_PORT, timeout=30)) as api:
+    with contextlib.closing(http.client.HTTPConnection(cluster.management_address, timeout=30)) as api:
         api.request("GET", f"/api/{path}", headers={"Authorization": b"Basic " + base64.b64encode(b"guest:guest")})
         return json.load(api.getresponse())
 
 
 class OnThePrimary(unittest.TestCase):
     def address(self):
-        return next(broker["amqp"] for broker in cluster.brokers if broker["name"] == cluster.primary)
+        return cluster.primary_address()
 
     def connect(self, user="guest", password="guest", **options):
         options |= {"user": user, "password": password, "allowed_mechs": "PLAIN"}
@@ -211,7 +207,7 @@ class OnThePrimary(unittest.TestCase):
 
 class ThroughABackup(OnThePrimary):
     def address(self):
-        return next(broker["amqp"] for broker in cluster.brokers if broker["name"] != cluster.primary)
+        return cluster.address_of(cluster.backups()[0])
 
 
 class ThroughTheGateway(OnThePrimary):
@@ -268,7 +264,7 @@ class DuringAnAlarm(unittest.TestCase):
 
     def test_a_sender_on_a_new_connection_gets_no_credit(self):
         flags = [f"--broker-arg=--disk-free-watermark={2**60}"]
-        alarmed = self.enterContext(brokers.Understudy(cluster.choose, flags))
+        alarmed = self.enterContext(brokers.Understudy(flags))
         connection = BlockingConnection(alarmed.addresses()[0], timeout=30)
         sender = connection.create_sender("q").link
         # Its answer follows any credit for the sender.
@@ -277,7 +273,7 @@ class DuringAnAlarm(unittest.TestCase):
 
     def test_a_large_message_waits_like_any_other(self):
         flags = [f"--broker-arg=--disk-free-watermark={2**60}", "--broker-arg=--send-timeout-ms=1000"]
-        alarmed = self.enterContext(brokers.Understudy(cluster.choose, flags))
+        alarmed = self.enterContext(brokers.Understudy(flags))
         sender = BlockingConnection(alarmed.addresses()[0], timeout=30).create_sender("q")
         with self.assertRaises(Timeout):
             sender.send(Message(bytes(2 << 20)), timeout=3)

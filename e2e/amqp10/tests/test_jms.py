@@ -13,7 +13,7 @@ from artemis import CACHE
 from lib import junit
 
 ROOT = Path(__file__).resolve().parents[3]
-cluster = brokers.Understudy(lambda _, all_brokers: all_brokers[0], gateway=True)
+cluster = brokers.Understudy(gateway=True)
 
 
 def setUpModule():
@@ -31,11 +31,11 @@ class Jms(unittest.TestCase):
 
     def test_on_the_primary(self):
         """`make jms-comparison` runs every subject without the gateway."""
-        address = next(each["amqp"] for each in cluster.brokers if each["name"] == cluster.primary)
+        address = cluster.primary_address()
         self.check(address, ["Acknowledgement", "Browser", "Subscription"])
 
     def test_through_a_backup(self):
-        address = next(each["amqp"] for each in cluster.brokers if each["name"] != cluster.primary)
+        address = cluster.address_of(cluster.backups()[0])
         self.check(address, ["Acknowledgement", "Destination"])
 
     def test_through_the_gateway(self):
