@@ -29,16 +29,15 @@ ACCOUNT = ("understudy_memory_used_bytes", "understudy_memory_reserve_bytes")
 
 # A process joins its cgroup before it starts, so that it detects the limit. The arguments get the values of a pod.
 WRAPPER = """#!/bin/sh
-name=gateway program=understudy-gateway previous=
+name=gateway program=understudy-gateway
 for argument; do
   shift
-  case $previous in
-    --name) name=$argument program=understudy-broker ;;
-    --memory-sharers) argument=1 ;;
-    --lease-duration-ms) argument=10000 ;;
+  case $argument in
+    --name=*) name=${{argument#*=}} program=understudy-broker ;;
+    --memory-sharers=*) argument=--memory-sharers=1 ;;
+    --lease-duration-ms=*) argument=--lease-duration-ms=10000 ;;
   esac
   set -- "$@" "$argument"
-  previous=$argument
 done
 case $name in
 {joins}
