@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
 use serde_json::json;
 use tokio::process::Command;
-use understudy_e2e::{Cluster, Load, RATE, Space, eventually, kill_process, with_temp_ns};
+use understudy_e2e::{Cluster, Failure, Load, RATE, Space, eventually, kill_process, with_temp_ns};
 
 use crate::tampering::claims;
 use crate::{PATIENCE, recovered, small};
@@ -56,6 +56,8 @@ async fn a_release_is_upgraded_under_load() {
 
         // Under the release, this would have deleted the claims.
         let before = cluster.epoch().await?;
+        // All pods stop at once, and the primary may outlive the backups that its last acknowledgements need.
+        load.note_failure(&Failure::now());
         kubectl(&["-n", &space.namespace, "delete", "statefulset", &cluster.name, "--cascade=foreground"]).await?;
         cluster.ready_after(before).await?;
         load.confirms(RATE, PATIENCE).await?;
