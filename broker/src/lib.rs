@@ -36,6 +36,7 @@ mod journal_thread;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;
 mod lease_requests;
+mod link_gate;
 mod links;
 mod management;
 mod mend_log;

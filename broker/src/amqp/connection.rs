@@ -46,7 +46,7 @@ use super::traffic::Traffic;
 use super::{Amqp, Peer};
 use crate::auth::Proof;
 use crate::config::Mechanism;
-use crate::links::RemoteLink;
+use crate::link_gate::RemoteLink;
 use crate::links::Socket;
 use crate::metrics::amqp10::CountedConnection;
 use crate::tunnel::RELAY_LOST;

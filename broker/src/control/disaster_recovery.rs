@@ -12,7 +12,8 @@ use understudy_proto::disaster_recovery_server::DisasterRecovery;
 
 use crate::config::Config;
 use crate::handle::CoreHandle;
-use crate::links::{Links, Reason};
+use crate::link_gate::Reason;
+use crate::links::Links;
 use crate::metrics::ReplicationBytes;
 use crate::peers::{Dialer, Download, FileEnd, ReplicaService, Route, Source, convert};
 

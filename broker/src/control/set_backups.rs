@@ -15,7 +15,8 @@ use understudy_proto::{self as wire, CutStep};
 
 use super::DisasterRecoveryService;
 use crate::handle::{CoreHandle, RequestError};
-use crate::links::{Links, Paused, Reason};
+use crate::link_gate::{Paused, Reason};
+use crate::links::Links;
 use crate::peers::FileEnd;
 
 /// The longest pause of links. Other sets keep the messages in transit for twice as long.

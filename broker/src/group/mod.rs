@@ -46,7 +46,7 @@ pub(crate) use self::transfer::TransferService;
 pub(crate) use self::view::View;
 use crate::admin::LocalNode;
 use crate::handle::RequestError;
-use crate::links::Gate;
+use crate::link_gate::Gate;
 use crate::peers::Tls;
 
 /// Exists in every broker, and is inert without `--group-set`.

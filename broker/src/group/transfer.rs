@@ -16,7 +16,7 @@ use understudy_proto::{self as wire, TransferKind};
 use understudy_record::{Body, Index, MAX_BODY_BYTES, MAX_META_BYTES, QueueId, Record, ShortStr};
 
 use super::Group;
-use crate::links::{Paused, Reason};
+use crate::link_gate::{Paused, Reason};
 use crate::peers::MAX_MESSAGE_BYTES;
 
 /// The delay after the first failed attempt. It doubles after each failure, up to the maximum.

@@ -11,9 +11,9 @@ use understudy_link::{Binding, Kind, Limit, Progress, Removal, Status};
 use understudy_management::{LinkId, LinkReport, LinkState};
 use understudy_record::ShortStr;
 
-use super::gate::Presence;
 use super::task::Control;
 use super::unbinds::Unbind;
+use crate::link_gate::Presence;
 use understudy_link_plan::{Setup, ShovelRun, Wanted};
 
 pub(super) struct Entry {

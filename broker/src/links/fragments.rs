@@ -18,8 +18,8 @@ use understudy_record::{QueueId, ShortStr, VhostRole};
 use super::Host;
 use super::LinkMetrics;
 use super::backlogs::{Fragment, Survey};
-use super::gate::{Party, Pauses, Presence};
 use super::task::{Address, Control, Task};
+use crate::link_gate::{Party, Pauses, Presence};
 
 /// How often the demand is read. An idle consumer waits up to this long for a message from another set.
 const INTERVAL: Duration = Duration::from_millis(50);

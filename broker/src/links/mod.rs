@@ -9,7 +9,6 @@ mod dial;
 mod entry;
 mod federated_queues;
 mod fragments;
-mod gate;
 mod group_port;
 mod memory;
 mod metrics;
@@ -32,7 +31,6 @@ pub(crate) use understudy_net::pump::Socket;
 
 pub(crate) use self::backlogs::BacklogService;
 pub(crate) use self::dial::dial;
-pub(crate) use self::gate::{Gate, Paused, Reason, RemoteLink};
 pub(crate) use self::group_port::FragmentService;
 pub(crate) use self::metrics::LinkMetrics;
 pub(crate) use self::requests::send;
@@ -41,6 +39,7 @@ pub(crate) use self::supervisor::Links;
 pub(crate) use self::unbinds::Unbinds;
 use crate::group::Group;
 use crate::handle::CoreHandle;
+use crate::link_gate::Gate;
 
 /// The client property of a link whose source and destination are in the same virtual host of this broker. It counts as a
 /// worker, because it acknowledges a message for each that it publishes.

@@ -13,9 +13,9 @@ use understudy_record::ShortStr;
 use super::Host;
 use super::LinkMetrics;
 use super::entry::{Entry, Pausing};
-use super::gate::Party;
 use super::same_source::is_same_source;
 use super::task::Task;
+use crate::link_gate::Party;
 use understudy_link_plan::{Plan, Setup, Wanted};
 
 /// The limit on running links. Each has two connections.

@@ -22,10 +22,10 @@ use super::LinkMetrics;
 use super::entry::Entry;
 use super::federated_queues::{FederatedQueues, Puller};
 use super::fragments::Fragments;
-use super::gate::{Paused, Pauses, Reason};
 use super::orphans::{self, Removing};
 use super::requests::send;
 use super::running::Running;
+use crate::link_gate::{Paused, Pauses, Reason};
 use understudy_link_plan::bridges::{self, Tidying};
 use understudy_link_plan::{Plan, home, own_queue, plan};
 

@@ -17,9 +17,9 @@ use understudy_protocol::ClientConfig;
 
 use super::Host;
 use super::amqp10::Amqp10;
-use super::gate::{Party, Presence};
 use super::memory::Memory;
 use super::{FORWARDER_PROPERTY, LinkMetrics, Socket, Succession, dial, group_port};
+use crate::link_gate::{Party, Presence};
 
 /// The supervisor's instructions for a running link. The task ends at once if the sender is dropped.
 #[derive(Clone, Default, PartialEq)]

@@ -12,7 +12,8 @@ const CORE: &str = "bounds work memory context principal command effect error ar
 const PRIMARY: &str = "growth records connections sessions consumers features Primary flows methods resume group admin";
 const BROKER: &str = "parent process_memory inspect config resources shared_store seal_mark open_log kubernetes metrics handle \
                       event_loop journal_thread checkpoint_thread scrub_thread core_thread lease_requests tunnel auth peers \
-                      mend_log elector node_io admin group links control inactive amqp management http grpc_ports runtimes run";
+                      mend_log elector node_io admin link_gate group links control inactive amqp management http grpc_ports \
+                      runtimes run";
 const MANAGEMENT: &str = "response error console model state request sets routes api";
 const MANAGEMENT_STATE: &str =
     "clock access link host connections events members placement sample direct primary problems statistics";

@@ -18,7 +18,7 @@ use understudy_sockets::SocketAccount;
 use super::{Connection, Declaring};
 use crate::amqp::transit::Transit;
 use crate::auth::{Admitted, Refused};
-use crate::links::RemoteLink;
+use crate::link_gate::RemoteLink;
 use understudy_node::wire;
 
 /// For a virtual host whose clients are being disconnected for their unread data. They would fill new buffers at once, and a

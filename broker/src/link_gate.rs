@@ -31,7 +31,7 @@ pub(crate) enum Reason {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Party {
+pub(crate) enum Party {
     /// A shovel or a federation link, with the virtual hosts that it uses on this broker. It leaves once its count is stored.
     Link(Vec<ShortStr>),
     /// A link between fragments.
@@ -64,7 +64,7 @@ pub(crate) struct Gate {
 
 /// Pauses for the same reason are one pause. Otherwise each of two backups could pause one set and wait for the other.
 #[derive(Clone, Default)]
-pub(super) struct Pauses(BTreeMap<Reason, Shared>);
+pub(crate) struct Pauses(BTreeMap<Reason, Shared>);
 
 #[derive(Clone)]
 struct Shared {
@@ -80,7 +80,7 @@ pub(crate) struct Paused {
     began: Instant,
 }
 
-pub(super) struct Presence {
+pub(crate) struct Presence {
     gate: Arc<Gate>,
     party: Party,
 }
@@ -114,31 +114,31 @@ impl Gate {
     }
 
     /// Every pause either waits for the result, or is seen by a later [`Presence::must_leave`].
-    pub(super) fn enter(self: &Arc<Self>, party: Party) -> Presence {
+    pub(crate) fn enter(self: &Arc<Self>, party: Party) -> Presence {
         self.present.send_modify(|present| *present.entry(party.clone()).or_default() += 1);
         Presence { gate: self.clone(), party }
     }
 
-    pub(super) fn excludes(&self, party: &Party) -> bool {
+    pub(crate) fn excludes(&self, party: &Party) -> bool {
         self.pauses.borrow().exclude(party)
     }
 
-    pub(super) fn watch(&self) -> watch::Receiver<Pauses> {
+    pub(crate) fn watch(&self) -> watch::Receiver<Pauses> {
         self.pauses.subscribe()
     }
 }
 
 impl Pauses {
-    pub(super) fn exclude(&self, party: &Party) -> bool {
+    pub(crate) fn exclude(&self, party: &Party) -> bool {
         self.0.keys().any(|reason| reason.patience(party).is_some())
     }
 
-    pub(super) fn is_sealing(&self) -> bool {
+    pub(crate) fn is_sealing(&self) -> bool {
         self.0.contains_key(&Reason::Seal)
     }
 
     /// What a link that has not ended may still do.
-    pub(super) fn of_running_links(&self) -> Pause {
+    pub(crate) fn of_running_links(&self) -> Pause {
         match self.0.get(&Reason::Backup) {
             None => Pause::None,
             Some(Shared { has_waited: false, .. }) => Pause::Draining,
@@ -164,7 +164,7 @@ impl Drop for Paused {
 }
 
 impl Presence {
-    pub(super) fn must_leave(&self) -> bool {
+    pub(crate) fn must_leave(&self) -> bool {
         self.gate.excludes(&self.party)
     }
 
