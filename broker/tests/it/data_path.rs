@@ -64,7 +64,7 @@ fn busiest_threads(broker: &Broker, client: &mut raw::Raw, last: &[u8], answer: 
     };
     let names = ["main", "listener", "link", "io", "core"];
     let (before, began) = (names.map(nanoseconds), std::time::Instant::now());
-    client.send_to_listener(&[&raw::frame(8, 0, &[]).repeat(500_000), last].concat());
+    client.send_to_listener(&[&raw::frame(8, 0, &[]).repeat(1_500_000), last].concat());
     client.await_octets(answer);
     let after = names.map(nanoseconds);
     // Background work grows with the elapsed time, which is long on a busy machine. An idle period of that length measures it.
@@ -72,8 +72,8 @@ fn busiest_threads(broker: &Broker, client: &mut raw::Raw, last: &[u8], answer: 
     let idle = names.map(nanoseconds);
     let flood = |at: usize| spent(&before[at], &after[at]) - spent(&after[at], &idle[at]);
     eprintln!("CPU nanoseconds of {names:?}: {:?}", Vec::from_iter((0..names.len()).map(flood)));
-    // gRPC carries a relayed client's bytes on the main threads, which costs about as much as decoding these frames.
-    let weighted = |at: usize| if names[at] == "main" { flood(at) / 3 } else { flood(at) };
+    // gRPC carries a relayed client's bytes on the main threads, which costs about three times as much as decoding these frames.
+    let weighted = |at: usize| if names[at] == "main" { flood(at) / 10 } else { flood(at) };
     names[(0..names.len()).max_by_key(|&at| weighted(at)).unwrap()]
 }
 
