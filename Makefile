@@ -140,7 +140,7 @@ clean: ## Delete the build output
 .PHONY: check check-all test-and-lint clients-and-sim fmt fmt-check lint lint-rust lint-scripts deny advisories
 .PHONY: manifests-check monitoring-check
 
-GATE_TESTS = 'demo RELEASE=1' amqp10 combination overload-quick 'behaviours BEHAVIOURS="--only ours"' \
+GATE_TESTS = 'demo RELEASE=1' amqp10 combination overload-quick 'console CONSOLE=--main' 'behaviours BEHAVIOURS="--only ours"' \
 	lint-scripts deny manifests-check interface-check 'dist-check UNDERSTUDY_OPTIMISE_ALL= PGO=0' 'test RELEASE=1'
 
 # Steps that a busy machine disturbs run alone. The others leave much CPU time unused, which goes to the simulator and the linters.
@@ -165,7 +165,7 @@ STEPS_management = "management-suites MANAGEMENT_SUITES='--only ours'" \
 STEPS_combination = "combination COMBINATION='--seed $$seed --seeds 200 --keep-going --released \`e2e/released/build executables\`'"
 STEPS_overload = $(foreach limit,256MiB 1GiB,"overload OVERLOAD='--limit $(limit) --seconds 1800 --seed $$seed'") \
 	"overload OVERLOAD='--volume 400MiB --memory-alarm --seconds 900 --seed $$seed'"
-STEPS_kubernetes = e2e e2e-ipv6 upgrade-check
+STEPS_kubernetes = e2e e2e-ipv6 upgrade-check refusal-check
 STEPS_packaging = container dist-check cargo-install-check push-check oldest-kubernetes apple-check
 steps_of = $(or $(STEPS_$(1)),$(error unknown part '$(1)'; use $(sort $(patsubst STEPS_%,%,$(filter STEPS_%,$(.VARIABLES))))))
 
@@ -364,7 +364,7 @@ e2e-ipv6: need ## Run the main end-to-end tests on a single-stack IPv6 cluster
 		network_policy::a_foreign_pod_reaches_amqp_but_not_grpc
 
 ##@ Compatibility with releases
-.PHONY: interface-check upgrade-check next-version-check
+.PHONY: interface-check upgrade-check refusal-check next-version-check
 
 interface-check: monitoring-check ## Check that released flags, CRD fields, reasons, metrics and other names are still offered
 	tools/release understudy-operator
@@ -374,7 +374,10 @@ interface-check: monitoring-check ## Check that released flags, CRD fields, reas
 
 upgrade-check: need ## Build the last release from git history and upgrade a Kubernetes cluster from it under load
 	@# Its own output directory, so that check-all keeps the logs of a failed `make e2e`.
-	UNDERSTUDY_RELEASE=$$(tail -n 1 e2e/released/releases.txt) UNDERSTUDY_E2E_OUT=e2e-upgrade e2e/run released::
+	UNDERSTUDY_RELEASE=$$(tail -n 1 e2e/released/releases.txt) UNDERSTUDY_E2E_OUT=e2e-upgrade e2e/run released::a_release
+
+refusal-check: need ## Build 0.2.0 from git history, and check that the operator leaves its running cluster alone
+	UNDERSTUDY_RELEASE=6f235de UNDERSTUDY_E2E_OUT=e2e-refusal e2e/run released::an_older
 
 next-version-check: made-up ## Test a rolling upgrade to a simulated next cluster version, and rollbacks
 	tools/test-module versions::

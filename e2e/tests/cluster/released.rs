@@ -1,5 +1,5 @@
 //! A rolling upgrade from a release under load, in the order of `docs/upgrade.md`: CRD and operator, then brokers.
-//! `e2e/released/build` provides the release's images and manifests.
+//! A release from before 0.3.0 is refused. `e2e/released/build` provides the release's images and manifests.
 
 use std::collections::BTreeSet;
 
@@ -10,6 +10,7 @@ use serde_json::json;
 use tokio::process::Command;
 use understudy_e2e::{Cluster, Failure, Load, RATE, Space, eventually, kill_process, with_temp_ns};
 
+use crate::mistakes::condition;
 use crate::tampering::claims;
 use crate::{PATIENCE, recovered, small};
 
@@ -23,14 +24,7 @@ const CURRENT_BROKER: &str = "understudy.invalid/broker:dev";
 #[ignore = "needs a cluster: make upgrade-check"]
 async fn a_release_is_upgraded_under_load() {
     with_temp_ns("released", |space| async move {
-        let released = std::env::var(RELEASED_MANIFEST_VARIABLE).context("run `make upgrade-check`")?;
-        // Start from the release alone, without the objects and field ownership of the current installation.
-        kubectl(&["delete", "--timeout=120s", "-f", CURRENT_MANIFEST]).await?;
-        install(&space, &released, "understudy/operator:released").await?;
-        let mut spec = small();
-        spec["image"] = json!(RELEASED_BROKER);
-        spec["storage"]["retention"] = json!({ "whenDeleted": "Delete", "whenScaled": "Delete" });
-        let cluster = space.ready_cluster(spec).await?;
+        let cluster = start_released(&space).await?;
         let volumes = claims(&cluster).await?;
         let target = cluster.target().await?;
         let backlog = Load::start_backlog(&target, "backlog").await?;
@@ -70,6 +64,53 @@ async fn a_release_is_upgraded_under_load() {
         Ok(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster: make refusal-check"]
+async fn an_older_release_is_left_alone() {
+    with_temp_ns("too-old", |space| async move {
+        let cluster = start_released(&space).await?;
+        let load = Load::start(&cluster.target().await?, "work").await?;
+        load.confirms(RATE, PATIENCE).await?;
+        let lives = cluster.lives().await?;
+
+        install(&space, CURRENT_MANIFEST, "understudy.invalid/operator:dev").await?;
+        cluster.patch(json!({ "image": CURRENT_BROKER })).await?;
+        condition(&cluster, "Ready", "UpgradeNeeded", "0.3.0").await?;
+        load.confirms(5 * RATE, PATIENCE).await?;
+        ensure!(cluster.lives().await? == lives && load.reconnects() == 0, "a broker was restarted");
+
+        // The backups elect a primary without the operator, and a new pod has the old image.
+        let (epoch, primary) = (cluster.epoch().await?, cluster.primary().await?.name.to_string());
+        load.note_failure(&Failure::now());
+        cluster.delete_pod(&primary).await?;
+        cluster.epoch_after(epoch).await?;
+        eventually("three replicas in sync", PATIENCE * 2, async || {
+            let (now, in_sync) = (cluster.lives().await?, cluster.in_sync().await?);
+            ensure!(now.get(&primary).is_some_and(|life| *life != lives[&primary]), "the pod is not replaced yet");
+            ensure!(in_sync.len() == 3, "{in_sync:?}");
+            Ok(())
+        })
+        .await?;
+        await_image(&cluster.api(), RELEASED_BROKER).await?;
+        load.confirms(RATE, PATIENCE).await?;
+        println!("{}", load.finish().await?.account);
+        Ok(())
+    })
+    .await;
+}
+
+/// Starts from the release alone, without the objects and field ownership of the current installation.
+async fn start_released(space: &Space) -> Result<Cluster> {
+    let released =
+        std::env::var(RELEASED_MANIFEST_VARIABLE).context("run `make upgrade-check` or `make refusal-check`")?;
+    kubectl(&["delete", "--timeout=120s", "-f", CURRENT_MANIFEST]).await?;
+    install(space, &released, "understudy/operator:released").await?;
+    let mut spec = small();
+    spec["image"] = json!(RELEASED_BROKER);
+    spec["storage"]["retention"] = json!({ "whenDeleted": "Delete", "whenScaled": "Delete" });
+    space.ready_cluster(spec).await
 }
 
 /// Applies an installation manifest and waits until only its operator runs.
