@@ -150,7 +150,7 @@ impl Task {
                 () = poll_fn(|context| self.poll_progress(context)) => {}
             }
             let unix_seconds = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs());
-            // Between reading the sockets and advancing the link, which so acts on no confirm from after a freeze.
+            // Read after the sockets and before the link advances, so that it acts on no confirm that arrived after a freeze.
             transit.get_or_insert_with(|| self.host.gate().enter(Party::Transit));
             let pause: Pause = pauses.borrow_and_update().of_running_links();
             self.link.set_pause(pause);
