@@ -9324,3 +9324,54 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: understudy-operator
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: understudy-endpoints
+  namespace: understudy-system
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector:
+      matchLabels:
+        endpointslice.kubernetes.io/managed-by: understudy.dev
+    resourceRules:
+    - apiGroups:
+      - discovery.k8s.io
+      apiVersions:
+      - v1
+      operations:
+      - UPDATE
+      resources:
+      - endpointslices
+      scope: Namespaced
+  validations:
+  - expression: variables.keepsLimits && variables.addsOnlyListed || authorizer.requestResource.check('create').allowed()
+    message: without the permission to create EndpointSlices, only the addresses that
+      the operator has listed in the annotation understudy.dev/replica-addresses may
+      be written
+    reason: Forbidden
+  variables:
+  - expression: oldObject.metadata.?annotations[?'understudy.dev/replica-addresses'].orValue('')
+    name: listed
+  - expression: object.metadata.?annotations[?'understudy.dev/replica-addresses'].orValue('')
+      == variables.listed && object.metadata.?labels[?'endpointslice.kubernetes.io/managed-by'].orValue('')
+      == 'understudy.dev'
+    name: keepsLimits
+  - expression: '!has(object.endpoints) || dyn(object.endpoints) == null || object.?endpoints
+      == oldObject.?endpoints || object.endpoints.all(endpoint, endpoint.addresses.all(address,
+      address in variables.listed.split('','')))'
+    name: addsOnlyListed
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: understudy-endpoints
+  namespace: understudy-system
+spec:
+  policyName: understudy-endpoints
+  validationActions:
+  - Deny

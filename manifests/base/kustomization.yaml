@@ -6,5 +6,6 @@ resources:
   - ../../crds/yaml
   - namespace.yaml
   - access.yaml
+  - endpoint-policy.yaml
   - user-roles.yaml
   - operator.yaml

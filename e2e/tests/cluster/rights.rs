@@ -201,6 +201,39 @@ async fn the_built_in_roles_cover_our_resources() {
     .await;
 }
 
+/// The roles `edit` and `admin` can obtain the brokers' token.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a cluster: make e2e"]
+async fn the_brokers_account_directs_the_service_only_to_its_own_pods() {
+    const LISTED: &str = "understudy.dev/replica-addresses";
+    const FOREIGN: &str = "192.0.2.9";
+    with_temp_ns("own-endpoints", |space| async move {
+        let cluster = space.ready_cluster(small()).await?;
+        let broker = Account { namespace: space.namespace.clone(), name: format!("{}-broker", cluster.name) };
+        let slices: Api<EndpointSlice> = Api::namespaced(broker.client(&space.client).await?, &space.namespace);
+        let write = async |change: &(dyn Fn(&mut EndpointSlice) + Sync)| {
+            let mut slice = slices.get("orders-primary").await?;
+            change(&mut slice);
+            slices.replace("orders-primary", &PostParams { dry_run: true, ..PostParams::default() }, &slice).await
+        };
+        for name in ["orders-0", "orders-1", "orders-2"] {
+            let ip = cluster.read::<Pod>(name).await?.status.and_then(|it| it.pod_ip).context("no address")?;
+            write(&|slice| slice.endpoints[0].addresses = vec![ip.clone()]).await.context(name)?;
+        }
+        for (what, outcome) in [
+            ("write a foreign address", write(&|slice| slice.endpoints[0].addresses = vec![FOREIGN.into()]).await),
+            ("add one", write(&|slice| slice.endpoints[0].addresses.push(FOREIGN.into())).await),
+            ("list one", write(&|slice| drop(slice.annotations_mut().insert(LISTED.into(), FOREIGN.into()))).await),
+            ("hide the slice from the policy", write(&|slice| slice.labels_mut().clear()).await),
+        ] {
+            let is_refused = matches!(&outcome, Err(kube::Error::Api(status)) if status.message.contains(LISTED));
+            ensure!(is_refused, "a broker may {what}: {outcome:?}");
+        }
+        Ok(())
+    })
+    .await;
+}
+
 fn is_for_users(role: &str, question: &Question) -> bool {
     match (question.resource.split_once('/').map(|(_, sub)| sub), question.verb) {
         (None, "get" | "list" | "watch") | (Some("status" | "scale"), "get") => true,

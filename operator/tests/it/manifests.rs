@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use expect_test::{expect, expect_file};
+use k8s_openapi::api::admissionregistration::v1::{ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Namespace, Service, ServiceAccount};
 use k8s_openapi::api::flowcontrol::v1::{FlowSchema, PriorityLevelConfiguration};
@@ -113,6 +114,8 @@ fn is_namespaced(object: &Value) -> bool {
         "ClusterRoleBinding",
         "FlowSchema",
         "PriorityLevelConfiguration",
+        "ValidatingAdmissionPolicy",
+        "ValidatingAdmissionPolicyBinding",
     ];
     !cluster_scoped.contains(&kind)
 }
@@ -152,7 +155,11 @@ fn assert_same(mut kustomize: Objects, helm: &Objects) {
     // With Helm, the namespace comes from --create-namespace and not from a template.
     kustomize.remove(&("Namespace".into(), NAMESPACE.into())).expect("kustomize makes the namespace");
     assert_eq!(kustomize.keys().collect::<Vec<_>>(), helm.keys().collect::<Vec<_>>());
-    for (key, object) in &kustomize {
+    for (key, object) in &mut kustomize {
+        // Kustomize gives a namespace to kinds that it does not know. The API server discards it.
+        if key.0.starts_with("ValidatingAdmissionPolicy") {
+            object["metadata"].as_object_mut().unwrap().remove("namespace");
+        }
         assert_eq!(object, &helm[key], "{key:?}: kustomize left, helm right");
     }
 }
@@ -164,6 +171,7 @@ fn the_chart_has_the_crd_and_the_rules() {
         "../crds/yaml/brokercluster.yaml",
         "../crds/yaml/brokergroup.yaml",
         "../crds/yaml/topology.yaml",
+        "base/endpoint-policy.yaml",
         "base/user-roles.yaml",
         "flow-control/flow-schema.yaml",
     ] {
@@ -473,6 +481,8 @@ fn assert_known(object: &Value) {
         "RoleBinding" => assert_whole::<RoleBinding>(object),
         "Service" => assert_whole::<Service>(object),
         "ServiceAccount" => assert_whole::<ServiceAccount>(object),
+        "ValidatingAdmissionPolicy" => assert_whole::<ValidatingAdmissionPolicy>(object),
+        "ValidatingAdmissionPolicyBinding" => assert_whole::<ValidatingAdmissionPolicyBinding>(object),
         kind => panic!("no type is known for {kind}"),
     }
 }

@@ -75,8 +75,8 @@ rules:
     resources: [brokerclusters/scale, brokergroups/scale]
     verbs: [get, update, patch]
 ---
-# Part of no built-in role. A cluster's brokers may write its EndpointSlices, which Kubernetes withholds from `edit` and
-# `admin`, and both can act as any ServiceAccount of their namespace.
+# Part of no built-in role. A cluster's brokers may update its EndpointSlices, which Kubernetes withholds from `edit` and
+# `admin`, and both can act as any ServiceAccount of their namespace. endpoint-policy.yaml limits those updates.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

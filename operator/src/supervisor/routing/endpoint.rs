@@ -7,12 +7,12 @@ use std::net::IpAddr;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointSlice};
-use kube::Client;
 use kube::api::{Api, DeleteParams, PostParams, Preconditions};
+use kube::{Client, ResourceExt};
 use understudy_crds::ValidatedCluster;
 use understudy_record::Epoch;
 
-use crate::model::names::{EPOCH_ANNOTATION, Names, metadata};
+use crate::model::names::{EPOCH_ANNOTATION, Names, REPLICA_ADDRESSES_ANNOTATION, metadata};
 use crate::model::slices::slice_names;
 use crate::reconcile::build::slice_ports;
 use crate::reconcile::ownership::{controller, may_adopt};
@@ -30,6 +30,8 @@ pub(crate) struct PrimaryAddress {
     pub(crate) ip: IpAddr,
     pub(crate) second: SecondSlice,
     pub(crate) node: Option<String>,
+    /// The addresses of all replicas, so that the next primary may write its own.
+    pub(crate) replicas: Vec<IpAddr>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,6 +162,9 @@ fn next(live: Option<&EndpointSlice>, mut wanted: EndpointSlice) -> Step {
         && addresses(live) == addresses(&wanted)
         && pod_uid(live) == pod_uid(&wanted)
         && live.ports == wanted.ports
+        && live.annotations().get(REPLICA_ADDRESSES_ANNOTATION)
+            == wanted.annotations().get(REPLICA_ADDRESSES_ANNOTATION)
+        && wanted.labels().iter().all(|(key, value)| live.labels().get(key) == Some(value))
         && live.endpoints.iter().all(is_ready)
         && controller(&live.metadata).is_some() == controller(&wanted.metadata).is_some()
     {
@@ -204,7 +209,11 @@ fn is_ready(endpoint: &Endpoint) -> bool {
 fn slice(cluster: &ValidatedCluster, name: &str, address: &PrimaryAddress, ip: IpAddr) -> EndpointSlice {
     let names = Names::of(&cluster.name);
     let mut metadata = metadata(cluster, name.to_owned());
-    metadata.annotations = Some([(EPOCH_ANNOTATION.to_owned(), address.epoch.to_string())].into());
+    let replicas: Vec<String> = address.replicas.iter().map(IpAddr::to_string).collect();
+    metadata.annotations = Some(BTreeMap::from([
+        (EPOCH_ANNOTATION.to_owned(), address.epoch.to_string()),
+        (REPLICA_ADDRESSES_ANNOTATION.to_owned(), replicas.join(",")),
+    ]));
     metadata.labels.get_or_insert_default().extend(crate::reconcile::build::slice_labels(&names));
     EndpointSlice {
         metadata,
@@ -238,7 +247,8 @@ mod tests {
 
     fn at(epoch: u64, ip: &str) -> PrimaryAddress {
         let (pod, uid, node) = ("orders-1".into(), "p-1".into(), Some("n1".into()));
-        PrimaryAddress { epoch: Epoch(epoch), pod, uid, ip: ip.parse().unwrap(), second: SecondSlice::Ignore, node }
+        let (ip, second) = (ip.parse().unwrap(), SecondSlice::Ignore);
+        PrimaryAddress { epoch: Epoch(epoch), pod, uid, ip, second, node, replicas: vec![ip] }
     }
 
     fn wanted(address: &PrimaryAddress) -> EndpointSlice {
@@ -292,6 +302,17 @@ mod tests {
     #[test]
     fn another_address_in_the_same_epoch_is_written() {
         assert!(matches!(step(&live(7, "10.0.0.7"), &at(7, "10.0.0.9")), Step::Replace(_)));
+    }
+
+    #[test]
+    fn a_slice_lists_every_replica_and_has_the_label_that_the_admission_policy_selects() {
+        let mut address = at(7, "10.0.0.7");
+        address.replicas.push("fd00::8".parse().unwrap());
+        let Step::Replace(mut written) = step(&live(7, "10.0.0.7"), &address) else { panic!("no replace") };
+        assert_eq!(written.annotations()[REPLICA_ADDRESSES_ANNOTATION], "10.0.0.7,fd00::8");
+        assert_eq!(step(&written, &address), Step::Nothing);
+        written.labels_mut().remove("endpointslice.kubernetes.io/managed-by");
+        assert!(matches!(step(&written, &address), Step::Replace(_)));
     }
 
     #[test]
