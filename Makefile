@@ -63,7 +63,7 @@ down: ## Delete the local Kubernetes cluster
 	e2e/down
 
 ##@ Build and package
-.PHONY: build debug release builds made-up dist push generate manifests docs doc clean
+.PHONY: build debug release release-all made-up dist push generate manifests docs doc clean
 
 build: need ## Build the workspace in debug mode
 	$(CARGO) build --workspace --locked
@@ -85,9 +85,8 @@ meanwhile = log=$$(mktemp); status=0; \
 	wait $$second || status=1; \
 	cat "$$log"; rm "$$log"; exit $$status
 
-# Each build alone leaves processors idle while it waits for one large crate.
-builds: need ## Build the commands, the operator and the simulator in release mode, and meanwhile the tests
-	@$(call meanwhile,tools/release understudy $(addprefix understudy-,broker gateway bench operator sim),$(TEST) --no-run)
+release-all: need ## Build the commands, the operator and the simulator in release mode
+	tools/release understudy $(addprefix understudy-,broker gateway bench operator sim)
 
 made-up: need ## Build a broker with a simulated next cluster version, for the upgrade tests
 	$(DEBUG_BUILD) --bin understudy-broker --features understudy-broker/made-up-version
@@ -137,17 +136,20 @@ clean: ## Delete the build output
 	$(CARGO) clean
 
 ##@ Checks before a change or a release
-.PHONY: check check-all test-and-lint clients-and-sim fmt fmt-check lint lint-rust lint-scripts deny advisories
+.PHONY: check check-all fmt fmt-check lint lint-rust lint-fuzz lint-scripts deny advisories
 .PHONY: manifests-check monitoring-check
 
-GATE_TESTS = 'demo RELEASE=1' amqp10 combination overload-quick 'console CONSOLE=--main' 'behaviours BEHAVIOURS="--only ours"' \
-	lint-scripts deny manifests-check interface-check 'dist-check UNDERSTUDY_OPTIMISE_ALL= PGO=0' 'test RELEASE=1'
+RELEASE_STEPS = release-all 'demo RELEASE=1' amqp10 combination overload-quick 'console CONSOLE=--main' \
+	'behaviours BEHAVIOURS="--only ours"' lint-scripts deny interface-check 'dist-check UNDERSTUDY_OPTIMISE_ALL= PGO=0'
 
-# Steps that a busy machine disturbs run alone. The others leave much CPU time unused, which goes to the simulator and the linters.
+# The suites leave much CPU time unused, which goes to the build of the tests and then to the simulator.
+# Steps that a busy machine disturbs run alone.
+check: export RUSTC_WORKSPACE_WRAPPER = $(CURDIR)/tools/lint-while-building
 check: need ## Run the checks required for every change
-	@tools/run-steps fmt-check docs builds management-fuzz bench-instructions e2e-quick
-	@tools/lint-apart prepare
-	@$(call meanwhile,tools/run-steps $(GATE_TESTS),sh -c '$(QUICK_SIM) && tools/lint-apart run')
+	@tools/run-steps fmt-check docs
+	@$(call meanwhile,tools/run-steps $(RELEASE_STEPS),tools/run-steps build-tests lint-fuzz)
+	@tools/run-steps manifests-check management-fuzz bench-instructions e2e-quick
+	@$(call meanwhile,tools/run-steps 'test RELEASE=1',$(QUICK_SIM))
 
 # The nightly workflow runs each part as a job. A step without $$seed has no seed, or chooses and prints one.
 PARTS ?= basic simulation clients management combination overload kubernetes packaging
@@ -173,14 +175,6 @@ check-all: need ## Run every check with a fresh, printed seed; CHECK_SEED=N repe
 	@seed=$(or $(CHECK_SEED),$$((RANDOM * 32768 + RANDOM + 1))); echo "CHECK_SEED=$$seed"; \
 	tools/run-steps --keep-going $(foreach part,$(PARTS),$(call steps_of,$(part)))
 
-test-and-lint: need ## Run `make test`, and meanwhile Clippy and rustdoc at the lowest priority
-	@tools/lint-apart prepare
-	@$(call meanwhile,make --no-print-directory test RELEASE=1,tools/lint-apart run)
-
-clients-and-sim: need ## Run `make amqp10 combination`, which mostly wait, and meanwhile the seeds of `make sim-quick`
-	tools/release understudy-sim
-	@$(call meanwhile,make --no-print-directory amqp10 combination,$(QUICK_SIM))
-
 fmt: need ## Format the Rust code
 	$(CARGO) fmt --all
 	$(CARGO) fmt --manifest-path broker/fuzz/Cargo.toml
@@ -193,8 +187,10 @@ lint: lint-scripts deny lint-rust doc ## Run all linters
 
 WARNINGS = $(if $(CI),-D warnings)
 
-lint-rust: need ## Run Clippy; warnings are errors in CI
+lint-rust: lint-fuzz ## Run Clippy; warnings are errors in CI
 	$(CARGO) clippy --workspace --all-targets --locked -- $(WARNINGS)
+
+lint-fuzz: need
 	@# Clippy links nothing, so libFuzzer need not be compiled.
 	CUSTOM_LIBFUZZER_PATH=/libunused.a $(CARGO) clippy --manifest-path broker/fuzz/Cargo.toml --target-dir $(TARGET) --locked -- $(WARNINGS)
 
@@ -216,13 +212,16 @@ monitoring-check: release ## Check the metrics, alerts and dashboard with promto
 	manifests/monitoring/check target/release/understudy $(SCRAPE)
 
 ##@ Rust tests, simulator and fuzzing
-.PHONY: unit xa-recovery statistics-recovery object-stores sim sim-quick sim-broken fuzz
+.PHONY: build-tests unit xa-recovery statistics-recovery object-stores sim sim-quick sim-broken fuzz
 
 # Always the whole workspace: selecting a package changes the features of dependencies, which are then compiled again.
 TEST = $(CARGO) test --workspace --locked
 
 # Tests of broker processes wait for much of their time.
-RUST_TEST_THREADS ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 2)))
+RUST_TEST_THREADS ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 4)))
+
+build-tests: need
+	$(TEST) --no-run
 
 unit: need ## Run the Rust tests
 	RUST_TEST_THREADS=$(RUST_TEST_THREADS) $(TEST) --no-fail-fast -- --quiet

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Broker processes that may run at once. More would overload a small machine.
-const PLACES: usize = 6;
+/// Broker processes that may run at once on each processor. More would overload a slow machine.
+const PLACES: usize = 3;
 /// The same for the optimised programs in `TEST_BIN_DIR`.
-const OPTIMISED_PLACES: usize = 9;
+const OPTIMISED_PLACES: usize = 6;
 
 /// A test that holds its places for longer is considered hung. Other tests wait for them, so the whole run is ended.
 const TIME_LIMIT: Duration = Duration::from_secs(600);
@@ -37,7 +37,8 @@ impl Places {
     /// Waits for free places. A test that holds some already does not wait, because two such tests would deadlock.
     pub(crate) fn take(count: usize) -> Self {
         let is_first = HELD.replace(HELD.get() + count) == 0;
-        let places = if std::env::var_os("TEST_BIN_DIR").is_some() { OPTIMISED_PLACES } else { PLACES };
+        let each = if std::env::var_os("TEST_BIN_DIR").is_some() { OPTIMISED_PLACES } else { PLACES };
+        let places = each * std::thread::available_parallelism().map_or(2, |it| it.get().max(2));
         let _next = is_first.then(|| NEXT.lock().unwrap_or_else(PoisonError::into_inner));
         let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
         let mut taken = GIVEN_BACK
