@@ -22,9 +22,6 @@ pub(crate) use names::Series;
 pub(crate) use upload::{PartSize, Upload};
 pub(crate) use url::Url;
 
-/// A writer that respects the claim of a series, but makes none.
-pub(crate) const UNNAMED_WRITER: &str = "-";
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Verify,
@@ -56,12 +53,9 @@ impl Location {
     /// Copies of a cluster's volumes have its series, which belongs to its first `writer`. Any other gets a series of its own,
     /// and so neither deletes nor supersedes the original's backups.
     pub(crate) async fn new_backup(&self, mut series: Series, writer: Option<&str>) -> anyhow::Result<Self> {
-        let is_own: bool = match writer {
-            None => true,
-            Some(UNNAMED_WRITER) => !self.list().await?.contains_key(&series.claim()),
-            Some(writer) => self.child(&series.claim()).ensure_exists(writer).await?,
-        };
-        if let (Some(writer), false) = (writer, is_own) {
+        if let Some(writer) = writer
+            && !self.child(&series.claim()).ensure_exists(writer).await?
+        {
             series = series.of_writer(writer);
         }
         self.child(&series.marker()).ensure_exists("").await?;
@@ -180,13 +174,10 @@ mod tests {
             prefix.prune(1, &object, |url| deleted.push(url.to_string())).await.unwrap();
             deleted
         };
-        for writer in [UNNAMED_WRITER, "uid-1"] {
-            earlier.ensure_exists("").await.unwrap();
-            assert!(write(writer).await.contains(&earlier.url.to_string()));
-        }
+        earlier.ensure_exists("").await.unwrap();
+        assert_eq!(write("uid-1").await, [earlier.url.to_string()]);
 
         earlier.ensure_exists("").await.unwrap();
-        assert_eq!(write(UNNAMED_WRITER).await, [""; 0]);
         assert_eq!(write("uid-2").await, [""; 0]);
         assert!(prefix.for_reading(Purpose::Restore).await.is_err_and(|it| it.to_string().contains("several logs")));
         assert!(write("uid-1").await.contains(&earlier.url.to_string()));

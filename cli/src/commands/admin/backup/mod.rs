@@ -20,7 +20,7 @@ use self::download::Failure;
 use self::subject::Subject;
 use crate::arguments::{BackupCommand, BackupOptions, CreateBackupOptions};
 use crate::backup_file::{Source, Verified, is_standard_stream};
-use crate::object_storage::{Location, PartSize, Purpose, UNNAMED_WRITER, Url};
+use crate::object_storage::{Location, PartSize, Purpose, Url};
 use crate::output;
 
 pub(crate) async fn run(options: BackupOptions) -> anyhow::Result<ExitCode> {
@@ -56,7 +56,8 @@ async fn create(options: CreateBackupOptions) -> anyhow::Result<()> {
     let subject = Subject::find(target, set.as_deref()).await?;
     if let Some(url) = url {
         let part_size = PartSize::choose(&url, part_size_mib);
-        let writer: Option<&str> = writer.as_deref().or(keep.map(|_| UNNAMED_WRITER));
+        // Whoever deletes backups must own their series.
+        let writer: Option<&str> = writer.as_deref().or(keep.map(|_| "default"));
         return create_object(&subject, &Location::new(url)?, writer, part_size, keep, json).await;
     }
     if is_standard_stream(&file) {
