@@ -22,8 +22,8 @@ pub(crate) const PASSWORD_CHARS: usize = 32;
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialError {
     #[error(
-        "Secret {secret}: {key} must be one non-empty line of UTF-8 or UTF-16 text; correct it, or delete the Secret \
-         if the operator generated it"
+        "Secret {secret}: {key} must be one non-empty line of UTF-8, or of UTF-16 with a byte-order mark; correct it, \
+         or delete the Secret if the operator generated it"
     )]
     Unusable { secret: String, key: &'static str },
     #[error("Secret {secret}: username contains ':', which is the separator in the users file; choose another name")]
