@@ -21,6 +21,7 @@ use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::discovery::Discovery;
 use kube::{Client, ResourceExt};
 use serde_json::json;
+use understudy_crds::{BrokerCluster, HIBERNATION_ANNOTATION};
 use understudy_e2e::{Account, Space, eventually, with_temp_ns};
 
 use crate::{PATIENCE, small};
@@ -218,7 +219,10 @@ async fn the_brokers_account_directs_the_service_only_to_its_own_pods() {
         };
         for name in ["orders-0", "orders-1", "orders-2"] {
             let ip = cluster.read::<Pod>(name).await?.status.and_then(|it| it.pod_ip).context("no address")?;
-            write(&|slice| slice.endpoints[0].addresses = vec![ip.clone()]).await.context(name)?;
+            eventually("the operator to list the pod", PATIENCE, async || {
+                write(&|slice| slice.endpoints[0].addresses = vec![ip.clone()]).await.context(name)
+            })
+            .await?;
         }
         for (what, outcome) in [
             ("write a foreign address", write(&|slice| slice.endpoints[0].addresses = vec![FOREIGN.into()]).await),
@@ -229,7 +233,14 @@ async fn the_brokers_account_directs_the_service_only_to_its_own_pods() {
             let is_refused = matches!(&outcome, Err(kube::Error::Api(status)) if status.message.contains(LISTED));
             ensure!(is_refused, "a broker may {what}: {outcome:?}");
         }
-        Ok(())
+        let hibernate = Patch::Merge(json!({ "metadata": { "annotations": { HIBERNATION_ANNOTATION: "on" } } }));
+        cluster.api::<BrokerCluster>().patch(&cluster.name, &PatchParams::default(), &hibernate).await?;
+        eventually("the addresses of deleted pods to be removed", PATIENCE, async || {
+            let slice = slices.get("orders-primary").await?;
+            ensure!(slice.endpoints.is_empty() && slice.annotations()[LISTED].is_empty(), "{slice:?}");
+            Ok(())
+        })
+        .await
     })
     .await;
 }

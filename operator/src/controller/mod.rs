@@ -20,7 +20,7 @@ use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
 use kube::runtime::reflector::Store;
 use kube::{Client, Resource, ResourceExt};
-use understudy_crds::{BrokerCluster, Timestamp};
+use understudy_crds::{BrokerCluster, ClusterName, Timestamp};
 
 use crate::clients::Clients;
 use crate::config::Config;
@@ -29,7 +29,7 @@ use crate::model::stored::in_effect;
 use crate::reconcile::build::VerifiedCredentials;
 use crate::reconcile::failures::{Complaints, Failures, RESYNC_AFTER, ReconcileError};
 use crate::reconcile::validate::{Defaults, go_on, validate};
-use crate::reconcile::{Origin, Reconciled, ownership, reconcile_objects, triggers};
+use crate::reconcile::{Origin, Reconciled, addresses, ownership, reconcile_objects, triggers};
 use crate::supervisor::Supervisors;
 use crate::{group, status, topology};
 
@@ -42,6 +42,7 @@ const CONCURRENCY: u16 = 16;
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The supervisor of a deleted cluster stops within this time.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
+const ADDRESSES_RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// A cluster that this build cannot decode does not prevent the others from being listed.
 type Stored = DeserializeGuard<BrokerCluster>;
@@ -139,11 +140,28 @@ async fn sweep(context: &Context, clusters: &Store<Stored>) {
 }
 
 async fn reconcile(cluster: Arc<Stored>, context: Arc<Context>) -> Result<Action, Failures> {
-    if cluster.meta().deletion_timestamp.is_some() {
-        return Ok(Action::await_change()); // Kubernetes deletes the objects that it owns
-    }
+    let result = match cluster.meta().deletion_timestamp {
+        Some(_) => Ok(Action::await_change()), // Kubernetes deletes the objects that it owns
+        None => reconcile_spec(&cluster, &context).await,
+    };
+    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let Ok(valid_name) = ClusterName::parse(&name) else { return result };
+    let updated = tokio::time::timeout(context.deadline, addresses::update(&context.client, &namespace, &valid_name));
+    let error: String = match updated.await {
+        Ok(Ok(())) => return result,
+        Ok(Err(error)) => understudy_lease::api_error_text(&error),
+        Err(elapsed) => elapsed.to_string(),
+    };
+    // Otherwise the cause is most likely the one that was just reported, and a retry is due.
+    result.map(|_| {
+        tracing::warn!(cluster = name, namespace, error, "failed to list the pods in the EndpointSlice; retrying");
+        Action::requeue(ADDRESSES_RETRY_AFTER)
+    })
+}
+
+async fn reconcile_spec(cluster: &Stored, context: &Context) -> Result<Action, Failures> {
     let timer = crate::metrics::RECONCILE_SECONDS.start_timer();
-    let result = steps(&cluster, &context).await;
+    let result = steps(cluster, context).await;
     timer.observe_duration();
     let outcome = match &result {
         Ok(_) => "ok",
@@ -153,7 +171,7 @@ async fn reconcile(cluster: Arc<Stored>, context: Arc<Context>) -> Result<Action
     crate::metrics::RECONCILES.with_label_values(&[outcome]).inc();
     match &result {
         Ok(_) => context.complaints.forget(cluster.meta().uid.as_deref().unwrap_or_default()),
-        Err(failures) => report(cluster.meta(), &context, failures).await,
+        Err(failures) => report(cluster.meta(), context, failures).await,
     }
     result
 }

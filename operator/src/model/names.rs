@@ -14,9 +14,6 @@ pub(crate) const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 /// On the EndpointSlice: the epoch of the primary whose address it holds. It prevents an earlier primary from
 /// overwriting that address.
 pub(crate) const EPOCH_ANNOTATION: &str = "understudy.dev/epoch";
-/// On the EndpointSlice: the addresses that brokers may write, separated by commas. `manifests/base/endpoint-policy.yaml`
-/// enforces that.
-pub(crate) const REPLICA_ADDRESSES_ANNOTATION: &str = "understudy.dev/replica-addresses";
 /// On pods: the broker's current role.
 pub(crate) const ROLE_LABEL: &str = "understudy.dev/role";
 /// On the broker pods of a group's sets: the name of the group.

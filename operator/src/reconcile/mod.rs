@@ -1,6 +1,7 @@
 //! Creates and updates a cluster's Kubernetes objects: [`validate`] the spec, [`dereference`] what it refers to,
 //! [`build`] the objects and [`apply`] them. Reconciliation never contacts a broker.
 
+pub(crate) mod addresses;
 pub mod apply;
 mod backups;
 pub mod build;

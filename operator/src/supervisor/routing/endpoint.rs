@@ -12,7 +12,7 @@ use kube::{Client, ResourceExt};
 use understudy_crds::ValidatedCluster;
 use understudy_record::Epoch;
 
-use crate::model::names::{EPOCH_ANNOTATION, Names, REPLICA_ADDRESSES_ANNOTATION, metadata};
+use crate::model::names::{EPOCH_ANNOTATION, Names, metadata};
 use crate::model::slices::slice_names;
 use crate::reconcile::build::slice_ports;
 use crate::reconcile::ownership::{controller, may_adopt};
@@ -30,8 +30,6 @@ pub(crate) struct PrimaryAddress {
     pub(crate) ip: IpAddr,
     pub(crate) second: SecondSlice,
     pub(crate) node: Option<String>,
-    /// The addresses of all replicas, so that the next primary may write its own.
-    pub(crate) replicas: Vec<IpAddr>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -162,8 +160,6 @@ fn next(live: Option<&EndpointSlice>, mut wanted: EndpointSlice) -> Step {
         && addresses(live) == addresses(&wanted)
         && pod_uid(live) == pod_uid(&wanted)
         && live.ports == wanted.ports
-        && live.annotations().get(REPLICA_ADDRESSES_ANNOTATION)
-            == wanted.annotations().get(REPLICA_ADDRESSES_ANNOTATION)
         && wanted.labels().iter().all(|(key, value)| live.labels().get(key) == Some(value))
         && live.endpoints.iter().all(is_ready)
         && controller(&live.metadata).is_some() == controller(&wanted.metadata).is_some()
@@ -209,11 +205,7 @@ fn is_ready(endpoint: &Endpoint) -> bool {
 fn slice(cluster: &ValidatedCluster, name: &str, address: &PrimaryAddress, ip: IpAddr) -> EndpointSlice {
     let names = Names::of(&cluster.name);
     let mut metadata = metadata(cluster, name.to_owned());
-    let replicas: Vec<String> = address.replicas.iter().map(IpAddr::to_string).collect();
-    metadata.annotations = Some(BTreeMap::from([
-        (EPOCH_ANNOTATION.to_owned(), address.epoch.to_string()),
-        (REPLICA_ADDRESSES_ANNOTATION.to_owned(), replicas.join(",")),
-    ]));
+    metadata.annotations = Some([(EPOCH_ANNOTATION.to_owned(), address.epoch.to_string())].into());
     metadata.labels.get_or_insert_default().extend(crate::reconcile::build::slice_labels(&names));
     EndpointSlice {
         metadata,
@@ -247,8 +239,7 @@ mod tests {
 
     fn at(epoch: u64, ip: &str) -> PrimaryAddress {
         let (pod, uid, node) = ("orders-1".into(), "p-1".into(), Some("n1".into()));
-        let (ip, second) = (ip.parse().unwrap(), SecondSlice::Ignore);
-        PrimaryAddress { epoch: Epoch(epoch), pod, uid, ip, second, node, replicas: vec![ip] }
+        PrimaryAddress { epoch: Epoch(epoch), pod, uid, ip: ip.parse().unwrap(), second: SecondSlice::Ignore, node }
     }
 
     fn wanted(address: &PrimaryAddress) -> EndpointSlice {
@@ -305,14 +296,10 @@ mod tests {
     }
 
     #[test]
-    fn a_slice_lists_every_replica_and_has_the_label_that_the_admission_policy_selects() {
-        let mut address = at(7, "10.0.0.7");
-        address.replicas.push("fd00::8".parse().unwrap());
-        let Step::Replace(mut written) = step(&live(7, "10.0.0.7"), &address) else { panic!("no replace") };
-        assert_eq!(written.annotations()[REPLICA_ADDRESSES_ANNOTATION], "10.0.0.7,fd00::8");
-        assert_eq!(step(&written, &address), Step::Nothing);
-        written.labels_mut().remove("endpointslice.kubernetes.io/managed-by");
-        assert!(matches!(step(&written, &address), Step::Replace(_)));
+    fn a_slice_gets_the_label_back_that_the_admission_policy_selects() {
+        let mut hidden = live(7, "10.0.0.7");
+        hidden.labels_mut().remove("endpointslice.kubernetes.io/managed-by");
+        assert!(matches!(step(&hidden, &at(7, "10.0.0.7")), Step::Replace(_)));
     }
 
     #[test]

@@ -16,7 +16,6 @@ use super::observe::Observer;
 use super::observe::peer::{Command, grpc_address};
 use super::observe::peers::Peers;
 use crate::model::names::GRPC_PORT;
-use crate::model::pod::PodFacts;
 use crate::reconcile::apply::is_refusal;
 use crate::status::Unrouted;
 
@@ -58,7 +57,11 @@ impl Routing {
         if now >= self.recheck_at {
             (self.published, self.recheck_at) = (None, now + RECHECK_EVERY);
         }
-        let address = primary_address(cx, observer)?;
+        let Some(address) = primary_address(cx, observer) else {
+            // A reconciliation may remove the address meanwhile.
+            self.published = None;
+            return None;
+        };
         if self.published.as_ref() == Some(&address) || !self.job.try_start(now) {
             return None;
         }
@@ -130,7 +133,7 @@ fn primary_address(cx: &Context, observer: &Observer) -> Option<PrimaryAddress> 
     let holder = lease.holder()?;
     let replica = observer.state().replica(&holder.name).filter(|replica| replica.identity() == Some(holder))?;
     let pod = replica.pod.as_ref()?;
-    let ips: Vec<IpAddr> = addresses_of(pod).collect();
+    let ips: Vec<IpAddr> = pod.ip.iter().chain(&pod.second_ip).filter_map(|ip| ip.parse().ok()).collect();
     let families = &cx.workload().ip_families;
     let in_family =
         |index: usize| ips.iter().copied().find(|ip| families.get(index).is_some_and(|it| it == family(*ip)));
@@ -146,16 +149,5 @@ fn primary_address(cx: &Context, observer: &Observer) -> Option<PrimaryAddress> 
         ip: in_family(0).or(ips.first().copied())?,
         second,
         node: pod.node.clone(),
-        replicas: observer
-            .state()
-            .replicas()
-            .values()
-            .filter_map(|it| it.pod.as_ref())
-            .flat_map(addresses_of)
-            .collect(),
     })
-}
-
-fn addresses_of(pod: &PodFacts) -> impl Iterator<Item = IpAddr> {
-    pod.ip.iter().chain(&pod.second_ip).filter_map(|ip| ip.parse().ok())
 }
