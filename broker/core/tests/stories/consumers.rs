@@ -1,8 +1,9 @@
 //! Consumers: delivery order, prefetch limits, round-robin dispatch and cancellation.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use expect_test::expect;
+use rustix::time::{ClockId, clock_gettime};
 use understudy_core::{Command, ConnectionId, MAX_DELIVERIES_PER_STEP, Outputs};
 use understudy_protocol::FieldValue;
 
@@ -369,15 +370,19 @@ fn the_delete_ok_comes_before_the_cancel() {
         "#]]);
 }
 
-/// The time to close a connection with this many consumers of one queue, as the best of three runs.
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
+}
+
+/// The CPU time to close a connection with this many consumers of one queue, as the best of three runs.
 fn end_of_consumers(consumers: u32, rules: &[(&str, FieldValue)]) -> Duration {
     let once = || {
         let mut story = story();
         story.say(1, 1, [declare_with("a", "", arguments(rules))]);
         story.say(2, 1, (0..consumers).map(|number| consume("a", &format!("{number:05}"), ""))).skip();
-        let (mut out, started) = (Outputs::default(), Instant::now());
+        let (mut out, started) = (Outputs::default(), cpu_time());
         story.core.connection_closed(ConnectionId(2), &mut out);
-        let took = started.elapsed();
+        let took = cpu_time() - started;
         story.core.assert_consistent();
         took
     };
