@@ -103,7 +103,9 @@ impl JournalHandle {
 
     /// About what will be free once the queued frames are written.
     pub(crate) fn free_bytes(&self) -> u64 {
-        self.alarms.free_bytes().saturating_sub(self.queued.bytes.load(Ordering::Acquire) as u64)
+        // Read first, so that bytes that are written meanwhile count at least once.
+        let queued: u64 = self.queued.bytes.load(Ordering::Acquire) as u64;
+        self.alarms.free_bytes().saturating_sub(queued)
     }
 
     /// Milliseconds spent on the current batch, or 0 if there is none. Lease renewal and elections use this to detect a

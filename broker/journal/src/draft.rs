@@ -162,7 +162,7 @@ impl Checkpointer {
         self.free_watermark = bytes;
     }
 
-    /// The caller's count of the bytes that wait to be appended to the log. Copies leave room for them too.
+    /// The caller's count of the bytes that wait to be appended to the log. A checkpoint and its copies leave room for them.
     pub fn watch_queued_bytes(&mut self, bytes: Arc<AtomicUsize>) {
         self.queued_bytes = bytes;
     }
@@ -506,6 +506,11 @@ impl Draft {
 
     fn append(&self, slices: &[IoSlice<'_>]) -> Result<(), CheckpointError> {
         let storage = &*self.maker.storage;
+        // A checkpoint is tried again, but the journal fails if its waiting records do not fit.
+        let bytes: u64 = slices.iter().map(|slice| slice.len() as u64).sum();
+        if self.maker.queued_bytes.load(Ordering::Acquire) > 0 && self.maker.space().free() < bytes {
+            return Err(Failure::of(storage, "write", CHECKPOINT_DRAFT_NAME)(ErrorKind::StorageFull.into()).into());
+        }
         for slices in slices.chunks(SLICES_PER_WRITE) {
             let failed = Failure::of(storage, "write", CHECKPOINT_DRAFT_NAME);
             self.file.append(&mut slices.to_vec()).map_err(failed)?;

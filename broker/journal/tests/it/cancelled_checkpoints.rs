@@ -238,6 +238,21 @@ fn copies_leave_room_for_the_records_that_wait_for_the_journal() {
     }
 }
 
+/// The journal fails if a record that it has accepted does not fit.
+#[test]
+fn the_checkpoint_itself_leaves_room_for_the_records_that_wait_for_the_journal() {
+    let (storage, mut journal) = opened();
+    let mut maker = journal.checkpointer();
+    maker.watch_queued_bytes(std::sync::Arc::new(100_000.into()));
+    write(&mut journal, 1..=1);
+    let mut draft = maker.begin().expect("room enough");
+    storage.set_faults(Faults { space: Some(100_000), ..Faults::default() });
+    let start = BasePiece::Start { sync_point: journal.last(), epochs: vec![position(1, 1)], in_sync: Vec::new() };
+    let outcome = draft.add(Index(1), &[start], &mut |_| true);
+    assert_eq!(storage.free_space().unwrap(), 100_000);
+    assert!(matches!(&outcome, Err(CheckpointError::Failed(failure)) if failure.is_full()), "{outcome:?}");
+}
+
 /// Segments without live messages are deleted even if there is no room to compact the others.
 #[test]
 fn dead_segments_are_deleted_on_a_full_disk() {
