@@ -56,7 +56,7 @@ async fn create(options: CreateBackupOptions) -> anyhow::Result<()> {
     let subject = Subject::find(target, set.as_deref()).await?;
     if let Some(url) = url {
         let part_size = PartSize::choose(&url, part_size_mib);
-        // Whoever deletes backups must own their series.
+        // `--keep` deletes backups, so it always claims its series.
         let writer: Option<&str> = writer.as_deref().or(keep.map(|_| "default"));
         return create_object(&subject, &Location::new(url)?, writer, part_size, keep, json).await;
     }
