@@ -147,8 +147,8 @@ def recreated(pair: Pair) -> str:
     with pair.without_links():
         publish(range(10, 15))
     expect(range(10, 15), 15)
-    # The first new stream passes the old offset, and the second does not reach it.
-    for numbers in (range(100, 130), range(200, 203)):
+    # The first new stream has the same messages up to the old offset, the second has others, and the third does not reach it.
+    for numbers in (range(20), range(100, 130), range(200, 203)):
         with pair.without_links():
             with channel(pair.there) as opened:
                 opened.queue_delete("again")
@@ -156,7 +156,7 @@ def recreated(pair: Pair) -> str:
         expect(numbers, len(numbers))
     for name in names.values():
         pair.clear("shovel", name)
-    return "nothing repeated after a pause, and nothing skipped in 2 new streams, over 2 protocols"
+    return "nothing repeated after a pause, and nothing skipped in 3 new streams, over 2 protocols"
 
 
 def sources(pair: Pair) -> str:

@@ -30,9 +30,9 @@ pub struct ShovelRun {
     is_stream: bool,
     #[serde(default)]
     offset: Option<i64>,
-    /// Its offset and checksum.
+    /// Its offset, its checksum and the time at which it was read.
     #[serde(default)]
-    landmark: Option<(i64, u32)>,
+    landmark: Option<(i64, u32, u64)>,
 }
 
 impl ShovelRun {
@@ -55,7 +55,8 @@ impl ShovelRun {
     pub fn progress(&self) -> Progress {
         let mut progress: Progress = Progress::default();
         (progress.limit, progress.moved) = (self.limit, self.moved);
-        let landmark: Option<Landmark> = self.landmark.map(|(offset, checksum)| Landmark { offset, checksum });
+        let landmark: Option<Landmark> =
+            self.landmark.map(|(offset, checksum, read_at)| Landmark { offset, checksum, read_at });
         progress.place = StreamPlace { is_stream: self.is_stream, offset: self.offset, landmark };
         progress
     }
@@ -65,7 +66,7 @@ impl ShovelRun {
         let has_changed: bool = progress != self.progress();
         (self.limit, self.moved) = (progress.limit, progress.moved);
         (self.is_stream, self.offset) = (progress.place.is_stream, progress.place.offset);
-        self.landmark = progress.place.landmark.map(|it| (it.offset, it.checksum));
+        self.landmark = progress.place.landmark.map(|it| (it.offset, it.checksum, it.read_at));
         has_changed.then(|| self.store())
     }
 

@@ -363,7 +363,7 @@ impl Link {
         of_sides.chain(own.into_iter().flatten()).chain(self.position.deadline()).min().filter(|_| !self.has_ended())
     }
 
-    /// `unix_seconds` is only written into headers.
+    /// `unix_seconds` is for headers, and for the position in another broker's stream.
     pub fn advance(&mut self, now: Duration, unix_seconds: u64) {
         for end in [End::Destination, End::Source] {
             let may_read = self.may_read(end);
@@ -462,10 +462,10 @@ impl Link {
                 }
             }
             (End::Source, Event::Other(ClientEvent::Delivery(_, delivery))) => {
-                match self.position.check_delivery(&self.spec, &delivery) {
+                match self.position.check_delivery(&self.spec, &delivery, unix_seconds) {
                     Ok(true) => self.take(delivery, unix_seconds),
                     Ok(false) => self.window.skip(delivery.delivery_tag),
-                    Err(reason) => self.fail(now, end, &Failure::new(reason)),
+                    Err(halt) => self.halt_source(now, halt),
                 }
             }
             (End::Source, Event::Other(ClientEvent::Method(_, Method::BasicCancel(_)))) => {

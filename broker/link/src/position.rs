@@ -5,7 +5,9 @@
 //! shovel asks for the first message, and subscribes again without that if RabbitMQ's ordinary queue refuses it.
 //!
 //! Another broker's stream may have been declared again while the shovel was away. So the shovel subscribes at a [`Landmark`],
-//! and starts over unless the stream has that message, or has since removed it.
+//! and starts over unless the stream has that message, or has since removed it. A new stream may have an equal message there,
+//! so an earlier connection asks for the messages that were written after the landmark was read. If this *probe* finds the
+//! stream's first message among them, the shovel starts over too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,11 +32,25 @@ const NO_LENGTH: &str = "src-delete-after cannot be queue-length for a stream, w
 const REPLACED: &str = "an ordinary queue has replaced the stream; declare the stream again, or restart the shovel to move \
     the messages out of that queue";
 
-const RECREATED: &str = "the stream lacks the last message that the shovel read, so it may have been declared again; the \
-    shovel reads it from its first message";
+const RECREATED: &str = "the stream lacks the last message that the shovel read, or began after it, so it may have been \
+    declared again; the shovel reads it from its first message";
 
 /// RabbitMQ delivers nothing from a stream that ends before the start. Too short a wait would repeat a slow broker's stream.
 const LANDMARK_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A stream without new messages does not answer the probe, so each of its connections is delayed by this time.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// RabbitMQ numbers a stream's messages from 0, and LavinMQ from 1.
+const HIGHEST_FIRST_OFFSET: i64 = 1;
+
+/// Why the source's connection must end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Halt {
+    /// The probe has found no sign of a new stream. Connect again at once, and call [`Position::note_probed`].
+    Probed,
+    Failed(&'static str),
+}
 
 impl Source {
     /// If the queue is a stream of Understudy, it stores the link's offset under `name`, unless the consumer's arguments say
@@ -78,8 +94,10 @@ pub(crate) struct Position {
     pending: BTreeMap<DeliveryTag, Point>,
     /// The point after the last delivery that had an offset.
     next: Option<Point>,
-    /// The current subscription starts at the landmark of `next`, which has not arrived.
+    /// The current subscription probes for the landmark of `next` or starts at it, and has had no delivery.
     awaits_landmark: bool,
+    /// The current or coming connection needs no probe.
+    has_probed: bool,
     landmark_deadline: Option<Duration>,
     /// The current connection's source chooses its own start.
     ignores_start: bool,
@@ -108,9 +126,17 @@ impl Position {
         }
     }
 
-    /// The offset that the next subscription asks for, unless it takes the configured start.
-    pub(crate) fn start(&self) -> Option<i64> {
-        self.next.map(|next| next.landmark.map_or(next.offset, |it| it.offset))
+    /// The time or offset that the next subscription asks for, unless it takes the configured start.
+    pub(crate) fn start(&self) -> Option<StreamStart> {
+        let Point { offset, landmark } = self.next?;
+        Some(match landmark {
+            Some(it) if !self.has_probed => StreamStart::Time(it.read_at.saturating_add(1).saturating_mul(1000)),
+            _ => StreamStart::Offset(landmark.map_or(offset, |it| it.offset).max(0).cast_unsigned()),
+        })
+    }
+
+    pub(crate) fn note_probed(&mut self) {
+        self.has_probed = true;
     }
 
     /// Call it before the connection's subscription.
@@ -143,11 +169,13 @@ impl Position {
         self.asked = (!self.is_ordinary).then_some(product);
         self.awaits_landmark =
             self.reads_offsets() && !self.ignores_start && self.next.is_some_and(|it| it.landmark.is_some());
+        self.has_probed |= !self.awaits_landmark;
         match self.start() {
             _ if self.is_ordinary => arguments,
-            Some(start) => arguments.with(OFFSET, start),
-            None if arguments.contains(OFFSET) && !self.was_deleted => arguments,
-            None => arguments.with(OFFSET, FIRST),
+            Some(StreamStart::Time(millis)) => arguments.with(OFFSET, FieldValue::Timestamp(millis / 1000)),
+            Some(StreamStart::Offset(offset)) => arguments.with(OFFSET, offset.cast_signed()),
+            _ if arguments.contains(OFFSET) && !self.was_deleted => arguments,
+            _ => arguments.with(OFFSET, FIRST),
         }
     }
 
@@ -168,20 +196,29 @@ impl Position {
     }
 
     /// Returns whether the destination may lack the message. Fails if it reveals a stream that the shovel must not consume, or
-    /// must read from the start.
-    pub(crate) fn check_delivery(&mut self, spec: &LinkSpec, delivery: &Delivery) -> Result<bool, &'static str> {
+    /// must read from another position.
+    pub(crate) fn check_delivery(
+        &mut self,
+        spec: &LinkSpec,
+        delivery: &Delivery,
+        unix_seconds: u64,
+    ) -> Result<bool, Halt> {
         if !self.reads_offsets() {
             return Ok(true);
         }
-        let is_new: bool = self.note_delivery(delivery.delivery_tag, landmark_of(delivery))?;
-        self.check(spec).map(|()| is_new)
+        let is_new: bool = self.note_delivery(delivery.delivery_tag, landmark_of(delivery, unix_seconds))?;
+        self.check(spec).map(|()| is_new).map_err(Halt::Failed)
     }
 
-    /// Fails if the landmark is overdue. Time counts only while the link `is_receiving`.
-    pub(crate) fn check_deadline(&mut self, now: Duration, is_receiving: bool) -> Result<(), &'static str> {
+    /// Fails if the first delivery is overdue. Time counts only while the link `is_receiving`.
+    pub(crate) fn check_deadline(&mut self, now: Duration, is_receiving: bool) -> Result<(), Halt> {
+        let timeout: Duration = if self.has_probed { LANDMARK_TIMEOUT } else { PROBE_TIMEOUT };
         self.landmark_deadline =
-            (self.awaits_landmark && is_receiving).then(|| self.landmark_deadline.unwrap_or(now + LANDMARK_TIMEOUT));
-        if self.landmark_deadline.is_some_and(|at| now >= at) { Err(self.start_over()) } else { Ok(()) }
+            (self.awaits_landmark && is_receiving).then(|| self.landmark_deadline.unwrap_or(now + timeout));
+        match self.landmark_deadline {
+            Some(at) if now >= at => Err(if self.has_probed { self.start_over() } else { Halt::Probed }),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn deadline(&self) -> Option<Duration> {
@@ -201,13 +238,12 @@ impl Position {
         self.next = first_pending.or(self.next).filter(|_| !may_be_deleted);
         self.was_deleted |= may_be_deleted && self.has_found_source;
         (self.asked, self.is_ordinary, self.ignores_start) = (None, false, false);
-        (self.awaits_landmark, self.landmark_deadline) = (false, None);
+        (self.awaits_landmark, self.has_probed, self.landmark_deadline) = (false, false, None);
     }
 
-    /// Returns the reason for which the link must fail.
-    fn start_over(&mut self) -> &'static str {
+    fn start_over(&mut self) -> Halt {
         self.forget_connection(true);
-        RECREATED
+        Halt::Failed(RECREATED)
     }
 
     fn reads_offsets(&self) -> bool {
@@ -225,12 +261,16 @@ impl Position {
     }
 
     /// `found` is the delivered message, if it has an offset.
-    fn note_delivery(&mut self, tag: DeliveryTag, found: Option<Landmark>) -> Result<bool, &'static str> {
+    fn note_delivery(&mut self, tag: DeliveryTag, found: Option<Landmark>) -> Result<bool, Halt> {
         if std::mem::take(&mut self.awaits_landmark)
             && let (Some(found), Some(Point { offset, landmark: Some(awaited) })) = (found, self.next)
-            && found.offset <= awaited.offset
         {
-            if found != awaited {
+            if !self.has_probed {
+                let is_new: bool = found.offset <= awaited.offset.min(HIGHEST_FIRST_OFFSET);
+                return Err(if is_new { self.start_over() } else { Halt::Probed });
+            } else if found.offset <= awaited.offset
+                && (found.offset, found.checksum) != (awaited.offset, awaited.checksum)
+            {
                 return Err(self.start_over());
             } else if found.offset < offset {
                 return Ok(false);
@@ -245,13 +285,14 @@ impl Position {
 }
 
 /// Searches the bytes first, so that ordinary messages are not decoded twice.
-fn landmark_of(delivery: &Delivery) -> Option<Landmark> {
+fn landmark_of(delivery: &Delivery, read_at: u64) -> Option<Landmark> {
     delivery.properties.as_bytes().windows(OFFSET.len()).find(|bytes| *bytes == OFFSET.as_bytes())?;
     let BasicProperties { headers, message_id, timestamp, .. } = delivery.properties.decode();
     let offset: i64 = headers?.get(OFFSET)?.as_int()?;
     let of_time: u32 = crc32c::crc32c(&timestamp.unwrap_or_default().to_be_bytes());
     let of_id: u32 = crc32c::crc32c_append(of_time, message_id.unwrap_or_default().as_bytes());
-    Some(Landmark { offset, checksum: delivery.body.pieces().fold(of_id, |sum, it| crc32c::crc32c_append(sum, it)) })
+    let checksum: u32 = delivery.body.pieces().fold(of_id, |sum, it| crc32c::crc32c_append(sum, it));
+    Some(Landmark { offset, checksum, read_at })
 }
 
 #[cfg(test)]
@@ -271,19 +312,57 @@ mod tests {
     }
 
     fn deliver(position: &mut Position, tag: u64, offset: i64) {
-        assert_eq!(position.note_delivery(DeliveryTag(tag), Some(Landmark { offset, checksum: 7 })), Ok(true));
+        assert_eq!(
+            position.note_delivery(DeliveryTag(tag), Some(Landmark { offset, checksum: 7, read_at: 500 })),
+            Ok(true)
+        );
     }
 
-    /// It has forwarded the messages up to offset 10, and has subscribed again.
-    fn resubscribed(spec: &LinkSpec) -> Position {
+    /// Subscribes as after a probe that has found nothing.
+    fn subscribe_after_probe(position: &mut Position, spec: &LinkSpec) -> FieldTable {
+        position.note_probed();
+        position.subscribe(spec, Product::RabbitMq)
+    }
+
+    /// It has forwarded the messages up to offset 10, and has lost its connection.
+    fn disconnected(spec: &LinkSpec) -> Position {
         let mut position = Position::default();
         position.subscribe(spec, Product::RabbitMq);
         position.check_declared(spec, false).unwrap();
         deliver(&mut position, 1, 10);
         position.note_ack(&Ack { tag: DeliveryTag(1), multiple: true });
         position.forget_connection(false);
-        assert_eq!(position.subscribe(spec, Product::RabbitMq), start(10_i64));
         position
+    }
+
+    fn resubscribed(spec: &LinkSpec) -> Position {
+        let mut position = disconnected(spec);
+        assert_eq!(subscribe_after_probe(&mut position, spec), start(10_i64));
+        position
+    }
+
+    #[test]
+    fn a_stream_that_began_after_the_landmark_was_read_is_read_from_its_first_message() {
+        let spec = shovel(start(3_i64), None);
+        let (new, old) = ((Halt::Failed(RECREATED), start(FIRST)), (Halt::Probed, start(10_i64)));
+        // The source's clock is ahead if it has the offset 8 among the later messages.
+        for (offset, expected) in [(Some(0), &new), (Some(1), &new), (Some(8), &old), (Some(11), &old), (None, &old)] {
+            let mut position = disconnected(&spec);
+            assert_eq!(position.subscribe(&spec, Product::RabbitMq), start(FieldValue::Timestamp(501)));
+            assert_eq!(position.check_deadline(Duration::ZERO, true), Ok(()));
+            let halt = match offset.map(|offset| Landmark { offset, checksum: 7, read_at: 600 }) {
+                None => position.check_deadline(PROBE_TIMEOUT, true).unwrap_err(),
+                found => position.note_delivery(DeliveryTag(1), found).unwrap_err(),
+            };
+            position.forget_connection(false);
+            assert_eq!(&(halt, subscribe_after_probe(&mut position, &spec)), expected, "{offset:?}");
+        }
+    }
+
+    #[test]
+    fn a_source_whose_offsets_are_not_read_is_not_asked_for_a_time() {
+        let spec = shovel(FieldTable::new(), None);
+        assert_eq!(disconnected(&spec).subscribe(&spec, Product::Understudy).get(OFFSET), Some(&10_i64.into()));
     }
 
     #[test]
@@ -292,13 +371,16 @@ mod tests {
         for (offset, checksum, expected, next_start) in [
             (10, 7, Ok(false), start(10_i64)),
             (50, 8, Ok(true), start(50_i64)),
-            (10, 8, Err(RECREATED), start(FIRST)),
-            (2, 7, Err(RECREATED), start(FIRST)),
+            (10, 8, Err(Halt::Failed(RECREATED)), start(FIRST)),
+            (2, 7, Err(Halt::Failed(RECREATED)), start(FIRST)),
         ] {
             let mut position = resubscribed(&spec);
-            assert_eq!(position.note_delivery(DeliveryTag(1), Some(Landmark { offset, checksum })), expected);
+            assert_eq!(
+                position.note_delivery(DeliveryTag(1), Some(Landmark { offset, checksum, read_at: 600 })),
+                expected
+            );
             position.forget_connection(false);
-            assert_eq!(position.subscribe(&spec, Product::RabbitMq), next_start);
+            assert_eq!(subscribe_after_probe(&mut position, &spec), next_start);
         }
     }
 
@@ -308,7 +390,7 @@ mod tests {
         let mut position = resubscribed(&spec);
         let outcomes = [(0, true), (59, false), (60, true), (119, true), (120, true)]
             .map(|(second, is_receiving)| position.check_deadline(Duration::from_secs(second), is_receiving));
-        assert_eq!(outcomes, [Ok(()), Ok(()), Ok(()), Ok(()), Err(RECREATED)]);
+        assert_eq!(outcomes, [Ok(()), Ok(()), Ok(()), Ok(()), Err(Halt::Failed(RECREATED))]);
         assert_eq!(position.subscribe(&spec, Product::RabbitMq), start(FIRST));
     }
 
@@ -317,7 +399,7 @@ mod tests {
         let (mut position, spec) = (Position::default(), shovel(FieldTable::new(), None));
         let reconnect = |position: &mut Position, may_be_deleted| {
             position.forget_connection(may_be_deleted);
-            position.subscribe(&spec, Product::RabbitMq)
+            subscribe_after_probe(position, &spec)
         };
         assert_eq!(reconnect(&mut position, false), start(FIRST));
         (1..=4).zip(10..).for_each(|(tag, offset)| deliver(&mut position, tag, offset));
@@ -339,7 +421,7 @@ mod tests {
             let mut successor = Position::default();
             successor.resume(position.place());
             assert!(successor.suggests_stream() && successor.place() == position.place());
-            successor.subscribe(&spec, Product::RabbitMq)
+            subscribe_after_probe(&mut successor, &spec)
         };
         position.subscribe(&spec, Product::RabbitMq);
         position.check_declared(&spec, false).unwrap();

@@ -22,12 +22,14 @@ pub struct StreamPlace {
     pub landmark: Option<Landmark>,
 }
 
-/// A message that a stream is known to have. One that has been deleted and declared again has the same offsets, but lacks it.
+/// A message that a stream is known to have. One that has been deleted and declared again has the same offsets, but is younger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Landmark {
     pub offset: i64,
     /// Of the body, the message ID and the timestamp. It is stored.
     pub checksum: u32,
+    /// When the shovel received it, in Unix seconds.
+    pub read_at: u64,
 }
 
 /// The methods take the number of confirms that this link has received.

@@ -20,7 +20,7 @@ use bytes::{BufMut, BytesMut};
 use fe2o3_amqp_types::performatives::Performative;
 use understudy_protocol::{
     ChannelId, ClientConfig, ClientConnection, End, Event, Method, Output, ServerConfig, ServerConnection, basic,
-    confirm, queue,
+    confirm, queue, stream,
 };
 
 use self::receiver::Receiver;
@@ -76,14 +76,14 @@ impl Adapter {
         (Self { shovel: ServerConnection::new(now, limits), transport, link, failure: None }, own)
     }
 
-    /// Makes a stream of Understudy start at the offset that it stores under this name, one of RabbitMQ at `offset`, and else
+    /// Makes a stream of Understudy start at the offset that it stores under this name, one of RabbitMQ at `start`, and else
     /// either at its first message. `was_stream` is the previous connection's [`Self::has_found_stream`]. Call this before any
     /// input.
-    pub fn resume_stream(&mut self, offset_name: &str, offset: Option<i64>, was_stream: bool) {
-        self.transport.set_start(StreamStart::new(offset_name, offset, was_stream));
+    pub fn resume_stream(&mut self, offset_name: &str, start: Option<stream::StreamStart>, was_stream: bool) {
+        self.transport.set_start(StreamStart::new(offset_name, start, was_stream));
     }
 
-    /// Whether the link is attached without the `offset` of [`Self::resume_stream`].
+    /// Whether the link is attached without the `start` of [`Self::resume_stream`].
     pub fn ignores_offset(&self) -> bool {
         self.transport.is_attached() && !self.transport.start().gives_offset()
     }

@@ -9,13 +9,14 @@ use fe2o3_amqp_types::performatives::Open;
 use fe2o3_amqp_types::primitives::{Symbol, Value};
 use serde_amqp::described::Described;
 use serde_amqp::descriptor::Descriptor;
+use understudy_protocol::stream::StreamStart as Start;
 
 use crate::error::Error;
 
 #[derive(Default)]
 pub(super) struct StreamStart {
     offset_name: Option<String>,
-    offset: Option<u64>,
+    start: Option<Start>,
     /// This connection or an earlier one has found a stream of Understudy.
     is_stream: bool,
     mode: Mode,
@@ -33,9 +34,8 @@ enum Mode {
 }
 
 impl StreamStart {
-    pub(super) fn new(offset_name: &str, offset: Option<i64>, is_stream: bool) -> Self {
-        let offset: Option<u64> = offset.and_then(|it| it.try_into().ok());
-        Self { offset_name: Some(offset_name.to_owned()), offset, is_stream, mode: Mode::Unfiltered }
+    pub(super) fn new(offset_name: &str, start: Option<Start>, is_stream: bool) -> Self {
+        Self { offset_name: Some(offset_name.to_owned()), start, is_stream, mode: Mode::Unfiltered }
     }
 
     pub(super) fn gives_offset(&self) -> bool {
@@ -70,12 +70,17 @@ impl StreamStart {
             let descriptor: Descriptor = Descriptor::Name(name.into());
             (Symbol::from(name), Value::Described(Box::new(Described { descriptor, value })))
         };
-        let start = |offset: Option<u64>| {
-            filter("rabbitmq:stream-offset-spec", offset.map_or_else(|| Value::String("first".into()), Value::Ulong))
+        let start = |start: Option<Start>| {
+            let value: Value = match start {
+                Some(Start::Offset(offset)) => Value::Ulong(offset),
+                Some(Start::Time(millis)) => Value::Timestamp(millis.cast_signed().into()),
+                _ => Value::String("first".into()),
+            };
+            filter("rabbitmq:stream-offset-spec", value)
         };
         match self.mode {
             Mode::Unfiltered | Mode::Unsupported => None,
-            Mode::Given => Some(FilterSet::from_iter([start(self.offset)])),
+            Mode::Given => Some(FilterSet::from_iter([start(self.start)])),
             Mode::Stored => {
                 let name: Value = Value::String(self.offset_name.clone()?);
                 Some(FilterSet::from_iter([start(None), filter("understudy:stream-offset-name", name)]))

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use understudy_protocol::FieldTable;
+use understudy_protocol::stream::StreamStart;
 
 use super::{End, Link, Pause, peer_of};
 use crate::peer::Failure;
+use crate::position::Halt;
 use crate::receipts::{MAX_PREFETCH, Receipts};
 use crate::removal::Remover;
 use crate::source::{Subscription, upstream_bindings};
@@ -67,8 +69,8 @@ impl Link {
         }
     }
 
-    /// The offset at which the next connection to another broker's stream must start, if the link has read it before.
-    pub fn stream_start(&self) -> Option<i64> {
+    /// The time or offset at which the next connection to another broker's stream must start, if the link has read it before.
+    pub fn stream_start(&self) -> Option<StreamStart> {
         self.position.start()
     }
 
@@ -85,8 +87,18 @@ impl Link {
     pub(super) fn await_landmark(&mut self, now: Duration) {
         let is_receiving: bool =
             self.subscription.as_ref().is_some_and(Subscription::is_consuming) && self.may_read(End::Source);
-        if let Err(reason) = self.position.check_deadline(now, is_receiving) {
-            self.fail(now, End::Source, &Failure::new(reason));
+        if let Err(halt) = self.position.check_deadline(now, is_receiving) {
+            self.halt_source(now, halt);
+        }
+    }
+
+    pub(super) fn halt_source(&mut self, now: Duration, halt: Halt) {
+        match halt {
+            Halt::Failed(reason) => self.fail(now, End::Source, &Failure::new(reason)),
+            Halt::Probed => {
+                self.drop_end(now, End::Source, &Failure::new("the stream was probed"), Some(Duration::ZERO));
+                self.position.note_probed();
+            }
         }
     }
 

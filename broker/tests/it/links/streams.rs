@@ -82,14 +82,18 @@ fn a_shovel_continues_in_another_brokers_stream_unless_it_was_declared_again() {
     client.declare("committed too").unwrap();
 
     cluster.brokers.iter_mut().for_each(|broker| broker.kill());
+    // The new stream has the same message at each offset, so only its age shows that it is new. AMQP's times are in seconds.
+    let second = || std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let last_read = second();
+    await_true("the next second begins", || second() > last_read);
     there.delete("log").unwrap();
     declare_stream(&mut there, "log");
-    publish_numbers(&mut there, "", "log", 100..120);
+    publish_numbers(&mut there, "", "log", 0..20);
     cluster.brokers.iter_mut().for_each(|broker| broker.restart());
     await_link(&cluster, "s", "running");
     let mut client = cluster.client();
     await_ready(&mut client, "copy", 20);
-    assert_eq!(take_numbers(&mut client, "copy"), Vec::from_iter(100..120));
+    assert_eq!(take_numbers(&mut client, "copy"), Vec::from_iter(0..20));
 }
 
 #[test]
