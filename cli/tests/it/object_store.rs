@@ -218,3 +218,22 @@ fn interrupt_upload(store: &Seaweed, dir: &str, signal: Signal) {
     assert!(is_held && !output.status.success(), "{error}");
     assert!(signal == Signal::KILL || (error.contains("cancelled") && !error.contains("cannot discard")), "{error}");
 }
+
+/// A copy of a cluster's volumes has the series of the original.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SeaweedFS: make object-stores"]
+async fn a_backup_deletes_only_those_of_its_own_writer_also_without_a_name() {
+    let (store, root) = (Seaweed::start(), tempfile::tempdir().unwrap());
+    let dir = root.path().to_str().unwrap();
+    let _cluster = start_dev(&store, dir, &[]);
+    let (unnamed, named): (&[&str], &[&str]) = (&[], &["--writer=named"]);
+    for (url, first, second) in [("s3://backups/a/", unnamed, named), ("s3://backups/b/", named, unnamed)] {
+        let [old, other, new] = [first, second, first].map(|writer| {
+            let created =
+                store.understudy(&[&["backup", "create", url, "--keep=1", "--json", "--dir", dir], writer].concat());
+            serde_json::from_str::<Value>(&created.unwrap()).unwrap()["url"].as_str().unwrap().to_owned()
+        });
+        let exists = |url: &str| store.understudy(&["backup", "verify", url]).is_ok();
+        assert_eq!([exists(&old), exists(&other), exists(&new)], [false, true, true], "{url}");
+    }
+}
