@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import brokers
+import pika
 from traffic import PERSISTENT, Consumer, Publisher, account, channel, ready, wait_until
 
 RATE_MESSAGES = 100_000
@@ -184,6 +185,35 @@ def sources(pair: Pair) -> str:
     return "3 queue types over 2 protocols"
 
 
+def offsets(pair: Pair) -> str:
+    """An ordinary queue is not taken for a stream because its messages have the offsets of one."""
+    arguments = {"x-queue-type": "quorum", "x-delivery-limit": 0}
+
+    def publish(name: str) -> None:
+        with channel(pair.there) as opened:
+            opened.queue_declare(name, durable=True, arguments=arguments)
+            opened.confirm_delivery()
+            for offset in range(3):
+                opened.basic_publish("", name, b"m", pika.BasicProperties(headers={"x-stream-offset": offset}))
+
+    def check(protocol: str) -> None:
+        name = f"offsets-{protocol}"
+        pair.declare(name, pair.here)
+        publish(name)
+        source = {"src-address": f"/queues/{name}"} if protocol == "amqp10" else {"src-queue": name}
+        ends = {"src-protocol": protocol, "src-uri": pair.there, "dest-uri": "amqp://", "dest-queue": name}
+        pair.set("shovel", name, {**source, **ends})
+        wait_until(f"{name} has arrived", lambda: ready(pair.here, name) == 3)
+        with pair.without_links():
+            publish(name)
+        wait_until(f"{name} has arrived again", lambda: ready(pair.here, name) == 6)
+        pair.clear("shovel", name)
+
+    for protocol in ("amqp091", "amqp10"):
+        check(protocol)
+    return "nothing lost over 2 protocols"
+
+
 def federation(pair: Pair) -> str:
     """Each broker federates an exchange and a queue from the other, while either end is killed."""
     pair.set("federation-upstream", "rabbit", {"uri": pair.there})
@@ -345,7 +375,7 @@ def rate(pair: Pair) -> str:
 def main() -> None:
     # Unwinding stops the brokers.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped by SIGTERM"))
-    functions = (migration, shovels, streams, recreated, sources, federation, proxies, export, rate)
+    functions = (migration, shovels, streams, recreated, sources, offsets, federation, proxies, export, rate)
     scenarios = {it.__name__: it for it in functions}
     names = sys.argv[1:] or [name for name in scenarios if name != "rate"]
     if not set(names) <= set(scenarios):

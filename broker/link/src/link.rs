@@ -462,9 +462,8 @@ impl Link {
                 }
             }
             (End::Source, Event::Other(ClientEvent::Delivery(_, delivery))) => {
-                match self.position.check_delivery(&self.spec, &delivery, unix_seconds) {
-                    Ok(true) => self.take(delivery, unix_seconds),
-                    Ok(false) => self.window.skip(delivery.delivery_tag),
+                match self.position.check_delivery(now, unix_seconds, &self.spec, &delivery) {
+                    Ok(()) => self.take(delivery, unix_seconds),
                     Err(halt) => self.halt_source(now, halt),
                 }
             }

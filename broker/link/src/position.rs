@@ -4,10 +4,7 @@
 //! shovel needs a fixed start, and its caller stores its [`StreamPlace`]. AMQP 0-9-1 does not reveal a queue's type, so the
 //! shovel asks for the first message, and subscribes again without that if RabbitMQ's ordinary queue refuses it.
 //!
-//! Another broker's stream may have been declared again while the shovel was away. So the shovel subscribes at a [`Landmark`],
-//! and starts over unless the stream has that message, or has since removed it. A new stream may have an equal message there,
-//! so an earlier connection asks for the messages that were written after the landmark was read. If this *probe* finds the
-//! stream's first message among them, the shovel starts over too.
+//! Another broker's stream may have been declared again while the shovel was away, so it continues there in [`Stage`]s.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,23 +29,34 @@ const NO_LENGTH: &str = "src-delete-after cannot be queue-length for a stream, w
 const REPLACED: &str = "an ordinary queue has replaced the stream; declare the stream again, or restart the shovel to move \
     the messages out of that queue";
 
-const RECREATED: &str = "the stream lacks the last message that the shovel read, or began after it, so it may have been \
-    declared again; the shovel reads it from its first message";
-
 /// RabbitMQ delivers nothing from a stream that ends before the start. Too short a wait would repeat a slow broker's stream.
 const LANDMARK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A stream without new messages does not answer the probe, so each of its connections is delayed by this time.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A stream without new messages is silent in [`Stage::Later`], which therefore ends after this time, plus
+/// [`LATER_PATIENCE`] times as long as the landmark took.
+const LATER_TIMEOUT: Duration = Duration::from_secs(2);
+const LATER_PATIENCE: u32 = 4;
 
-/// RabbitMQ numbers a stream's messages from 0, and LavinMQ from 1.
-const HIGHEST_FIRST_OFFSET: i64 = 1;
+/// What a connection asks another broker's stream for. AMQP 1.0 sets the start when it attaches, so each has its own connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// The [`Landmark`]. The shovel starts over unless the stream has that message, or has since removed it.
+    #[default]
+    Landmark,
+    /// The messages that were written after the landmark was read, for so long. A new stream with an equal message at the
+    /// landmark's offset has its start among them. A clock that is ahead at the source repeats only that difference.
+    Later(Duration),
+    /// The first offset that the destination may lack.
+    Offset,
+}
 
 /// Why the source's connection must end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Halt {
-    /// The probe has found no sign of a new stream. Connect again at once, and call [`Position::note_probed`].
-    Probed,
+    /// Connect again at once, and call [`Position::enter`].
+    Next(Stage),
+    /// Connect again at once. The stream lacks the landmark, and is read from its first message.
+    Recreated,
     Failed(&'static str),
 }
 
@@ -94,11 +102,11 @@ pub(crate) struct Position {
     pending: BTreeMap<DeliveryTag, Point>,
     /// The point after the last delivery that had an offset.
     next: Option<Point>,
-    /// The current subscription probes for the landmark of `next` or starts at it, and has had no delivery.
-    awaits_landmark: bool,
-    /// The current or coming connection needs no probe.
-    has_probed: bool,
-    landmark_deadline: Option<Duration>,
+    stage: Stage,
+    /// The current subscription checks the stream, and has had no delivery.
+    is_checking: bool,
+    /// Since when the link could have received that delivery.
+    waits_since: Option<Duration>,
     /// The current connection's source chooses its own start.
     ignores_start: bool,
 }
@@ -129,14 +137,17 @@ impl Position {
     /// The time or offset that the next subscription asks for, unless it takes the configured start.
     pub(crate) fn start(&self) -> Option<StreamStart> {
         let Point { offset, landmark } = self.next?;
-        Some(match landmark {
-            Some(it) if !self.has_probed => StreamStart::Time(it.read_at.saturating_add(1).saturating_mul(1000)),
-            _ => StreamStart::Offset(landmark.map_or(offset, |it| it.offset).max(0).cast_unsigned()),
+        let at = |offset: i64| StreamStart::Offset(offset.max(0).cast_unsigned());
+        Some(match (self.stage, landmark) {
+            (Stage::Landmark, Some(it)) => at(it.offset),
+            (Stage::Later(_), Some(it)) => StreamStart::Time(it.read_at.saturating_add(1).saturating_mul(1000)),
+            _ => at(offset),
         })
     }
 
-    pub(crate) fn note_probed(&mut self) {
-        self.has_probed = true;
+    /// It lasts for the next connection.
+    pub(crate) fn enter(&mut self, stage: Stage) {
+        self.stage = stage;
     }
 
     /// Call it before the connection's subscription.
@@ -167,9 +178,10 @@ impl Position {
             self.is_stream |= arguments.contains(OFFSET) || arguments.contains(FILTER);
         }
         self.asked = (!self.is_ordinary).then_some(product);
-        self.awaits_landmark =
-            self.reads_offsets() && !self.ignores_start && self.next.is_some_and(|it| it.landmark.is_some());
-        self.has_probed |= !self.awaits_landmark;
+        if !self.reads_offsets() || self.ignores_start || self.next.is_none_or(|it| it.landmark.is_none()) {
+            self.stage = Stage::Offset;
+        }
+        self.is_checking = self.stage != Stage::Offset;
         match self.start() {
             _ if self.is_ordinary => arguments,
             Some(StreamStart::Time(millis)) => arguments.with(OFFSET, FieldValue::Timestamp(millis / 1000)),
@@ -195,34 +207,33 @@ impl Position {
         if is_replaced { Err(REPLACED) } else { self.check(spec) }
     }
 
-    /// Returns whether the destination may lack the message. Fails if it reveals a stream that the shovel must not consume, or
-    /// must read from another position.
+    /// Fails if the message reveals a stream that the shovel must not consume, or must read from another position.
     pub(crate) fn check_delivery(
         &mut self,
+        now: Duration,
+        unix_seconds: u64,
         spec: &LinkSpec,
         delivery: &Delivery,
-        unix_seconds: u64,
-    ) -> Result<bool, Halt> {
+    ) -> Result<(), Halt> {
         if !self.reads_offsets() {
-            return Ok(true);
+            return Ok(());
         }
-        let is_new: bool = self.note_delivery(delivery.delivery_tag, landmark_of(delivery, unix_seconds))?;
-        self.check(spec).map(|()| is_new).map_err(Halt::Failed)
+        self.note_delivery(now, delivery.delivery_tag, landmark_of(delivery, unix_seconds))?;
+        self.check(spec).map_err(Halt::Failed)
     }
 
     /// Fails if the first delivery is overdue. Time counts only while the link `is_receiving`.
     pub(crate) fn check_deadline(&mut self, now: Duration, is_receiving: bool) -> Result<(), Halt> {
-        let timeout: Duration = if self.has_probed { LANDMARK_TIMEOUT } else { PROBE_TIMEOUT };
-        self.landmark_deadline =
-            (self.awaits_landmark && is_receiving).then(|| self.landmark_deadline.unwrap_or(now + timeout));
-        match self.landmark_deadline {
-            Some(at) if now >= at => Err(if self.has_probed { self.start_over() } else { Halt::Probed }),
-            _ => Ok(()),
+        self.waits_since = (self.is_checking && is_receiving).then(|| self.waits_since.unwrap_or(now));
+        match self.stage {
+            _ if self.deadline().is_none_or(|at| now < at) => Ok(()),
+            Stage::Landmark => Err(self.start_over()),
+            _ => Err(Halt::Next(Stage::Offset)),
         }
     }
 
     pub(crate) fn deadline(&self) -> Option<Duration> {
-        self.landmark_deadline
+        Some(self.waits_since? + if let Stage::Later(timeout) = self.stage { timeout } else { LANDMARK_TIMEOUT })
     }
 
     pub(crate) fn note_ack(&mut self, ack: &Ack) {
@@ -238,12 +249,12 @@ impl Position {
         self.next = first_pending.or(self.next).filter(|_| !may_be_deleted);
         self.was_deleted |= may_be_deleted && self.has_found_source;
         (self.asked, self.is_ordinary, self.ignores_start) = (None, false, false);
-        (self.awaits_landmark, self.has_probed, self.landmark_deadline) = (false, false, None);
+        (self.stage, self.is_checking, self.waits_since) = (Stage::Landmark, false, None);
     }
 
     fn start_over(&mut self) -> Halt {
         self.forget_connection(true);
-        Halt::Failed(RECREATED)
+        Halt::Recreated
     }
 
     fn reads_offsets(&self) -> bool {
@@ -261,26 +272,27 @@ impl Position {
     }
 
     /// `found` is the delivered message, if it has an offset.
-    fn note_delivery(&mut self, tag: DeliveryTag, found: Option<Landmark>) -> Result<bool, Halt> {
-        if std::mem::take(&mut self.awaits_landmark)
+    fn note_delivery(&mut self, now: Duration, tag: DeliveryTag, found: Option<Landmark>) -> Result<(), Halt> {
+        if std::mem::take(&mut self.is_checking)
             && let (Some(found), Some(Point { offset, landmark: Some(awaited) })) = (found, self.next)
         {
-            if !self.has_probed {
-                let is_new: bool = found.offset <= awaited.offset.min(HIGHEST_FIRST_OFFSET);
-                return Err(if is_new { self.start_over() } else { Halt::Probed });
-            } else if found.offset <= awaited.offset
-                && (found.offset, found.checksum) != (awaited.offset, awaited.checksum)
-            {
-                return Err(self.start_over());
-            } else if found.offset < offset {
-                return Ok(false);
+            let is_landmark: bool = (found.offset, found.checksum) == (awaited.offset, awaited.checksum);
+            match self.stage {
+                Stage::Landmark if !is_landmark && found.offset <= awaited.offset => return Err(self.start_over()),
+                // An ordinary queue would count the deliveries of another connection against its limit.
+                Stage::Landmark if is_landmark || self.is_stream => {
+                    let took: Duration = self.waits_since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
+                    return Err(Halt::Next(Stage::Later(LATER_TIMEOUT + took * LATER_PATIENCE)));
+                }
+                Stage::Later(_) if found.offset > offset => return Err(Halt::Next(Stage::Offset)),
+                _ => {}
             }
         }
         self.is_stream |= found.is_some() && self.asked == Some(Product::RabbitMq);
         let own: Option<Point> = found.map(|it| Point { offset: it.offset, landmark: found });
         self.pending.extend(own.or(self.next).map(|point| (tag, point)));
         self.next = own.map(|it| Point { offset: it.offset.saturating_add(1), ..it }).or(self.next);
-        Ok(true)
+        Ok(())
     }
 }
 
@@ -311,76 +323,72 @@ mod tests {
         FieldTable::new().with(OFFSET, value)
     }
 
-    fn deliver(position: &mut Position, tag: u64, offset: i64) {
-        assert_eq!(
-            position.note_delivery(DeliveryTag(tag), Some(Landmark { offset, checksum: 7, read_at: 500 })),
-            Ok(true)
-        );
+    fn arrive(position: &mut Position, second: u64, tag: u64, offset: i64, checksum: u32) -> Result<(), Halt> {
+        let found = Landmark { offset, checksum, read_at: 500 };
+        position.note_delivery(Duration::from_secs(second), DeliveryTag(tag), Some(found))
     }
 
-    /// Subscribes as after a probe that has found nothing.
-    fn subscribe_after_probe(position: &mut Position, spec: &LinkSpec) -> FieldTable {
-        position.note_probed();
+    fn deliver(position: &mut Position, tag: u64, offset: i64) {
+        assert_eq!(arrive(position, 0, tag, offset, 7), Ok(()));
+    }
+
+    /// Returns the arguments of the next connection.
+    fn reconnect_after(outcome: Result<(), Halt>, position: &mut Position, spec: &LinkSpec) -> FieldTable {
+        position.forget_connection(false);
+        if let Err(Halt::Next(stage)) = outcome {
+            position.enter(stage);
+        }
         position.subscribe(spec, Product::RabbitMq)
     }
 
-    /// It has forwarded the messages up to offset 10, and has lost its connection.
-    fn disconnected(spec: &LinkSpec) -> Position {
+    /// It has forwarded the messages up to offset 10, and has subscribed again.
+    fn resubscribed(spec: &LinkSpec) -> Position {
         let mut position = Position::default();
         position.subscribe(spec, Product::RabbitMq);
         position.check_declared(spec, false).unwrap();
         deliver(&mut position, 1, 10);
         position.note_ack(&Ack { tag: DeliveryTag(1), multiple: true });
-        position.forget_connection(false);
+        assert_eq!(reconnect_after(Ok(()), &mut position, spec), start(10_i64));
         position
-    }
-
-    fn resubscribed(spec: &LinkSpec) -> Position {
-        let mut position = disconnected(spec);
-        assert_eq!(subscribe_after_probe(&mut position, spec), start(10_i64));
-        position
-    }
-
-    #[test]
-    fn a_stream_that_began_after_the_landmark_was_read_is_read_from_its_first_message() {
-        let spec = shovel(start(3_i64), None);
-        let (new, old) = ((Halt::Failed(RECREATED), start(FIRST)), (Halt::Probed, start(10_i64)));
-        // The source's clock is ahead if it has the offset 8 among the later messages.
-        for (offset, expected) in [(Some(0), &new), (Some(1), &new), (Some(8), &old), (Some(11), &old), (None, &old)] {
-            let mut position = disconnected(&spec);
-            assert_eq!(position.subscribe(&spec, Product::RabbitMq), start(FieldValue::Timestamp(501)));
-            assert_eq!(position.check_deadline(Duration::ZERO, true), Ok(()));
-            let halt = match offset.map(|offset| Landmark { offset, checksum: 7, read_at: 600 }) {
-                None => position.check_deadline(PROBE_TIMEOUT, true).unwrap_err(),
-                found => position.note_delivery(DeliveryTag(1), found).unwrap_err(),
-            };
-            position.forget_connection(false);
-            assert_eq!(&(halt, subscribe_after_probe(&mut position, &spec)), expected, "{offset:?}");
-        }
-    }
-
-    #[test]
-    fn a_source_whose_offsets_are_not_read_is_not_asked_for_a_time() {
-        let spec = shovel(FieldTable::new(), None);
-        assert_eq!(disconnected(&spec).subscribe(&spec, Product::Understudy).get(OFFSET), Some(&10_i64.into()));
     }
 
     #[test]
     fn a_stream_without_the_landmark_is_read_from_its_first_message() {
         let spec = shovel(start(3_i64), None);
         for (offset, checksum, expected, next_start) in [
-            (10, 7, Ok(false), start(10_i64)),
-            (50, 8, Ok(true), start(50_i64)),
-            (10, 8, Err(Halt::Failed(RECREATED)), start(FIRST)),
-            (2, 7, Err(Halt::Failed(RECREATED)), start(FIRST)),
+            (10, 7, Err(Halt::Next(Stage::Later(LATER_TIMEOUT))), start(FieldValue::Timestamp(501))),
+            (50, 8, Err(Halt::Next(Stage::Later(LATER_TIMEOUT))), start(FieldValue::Timestamp(501))),
+            (10, 8, Err(Halt::Recreated), start(FIRST)),
+            (2, 7, Err(Halt::Recreated), start(FIRST)),
         ] {
             let mut position = resubscribed(&spec);
-            assert_eq!(
-                position.note_delivery(DeliveryTag(1), Some(Landmark { offset, checksum, read_at: 600 })),
-                expected
-            );
-            position.forget_connection(false);
-            assert_eq!(subscribe_after_probe(&mut position, &spec), next_start);
+            assert_eq!(arrive(&mut position, 0, 1, offset, checksum), expected);
+            assert_eq!(reconnect_after(expected, &mut position, &spec), next_start);
+        }
+    }
+
+    #[test]
+    fn what_was_written_after_the_landmark_was_read_is_forwarded_whatever_its_offset() {
+        let spec = shovel(start(3_i64), None);
+        let backlog = Err(Halt::Next(Stage::Offset));
+        for (offset, expected, continues_at) in [
+            (Some(0), Ok(()), 0_i64),
+            (Some(8), Ok(()), 8),
+            (Some(11), Ok(()), 11),
+            (Some(12), backlog, 11),
+            (None, backlog, 11),
+        ] {
+            let mut position = resubscribed(&spec);
+            let check = |position: &mut Position, second| position.check_deadline(Duration::from_secs(second), true);
+            check(&mut position, 0).unwrap();
+            reconnect_after(arrive(&mut position, 3, 1, 10, 7), &mut position, &spec);
+            // The landmark took 3 s, so this stage lasts for 14 s.
+            assert_eq!([check(&mut position, 3), check(&mut position, 16)], [Ok(()); 2]);
+            let outcome = match offset {
+                Some(offset) => arrive(&mut position, 16, 1, offset, 7),
+                None => check(&mut position, 17),
+            };
+            assert_eq!((outcome, reconnect_after(outcome, &mut position, &spec)), (expected, start(continues_at)));
         }
     }
 
@@ -390,7 +398,7 @@ mod tests {
         let mut position = resubscribed(&spec);
         let outcomes = [(0, true), (59, false), (60, true), (119, true), (120, true)]
             .map(|(second, is_receiving)| position.check_deadline(Duration::from_secs(second), is_receiving));
-        assert_eq!(outcomes, [Ok(()), Ok(()), Ok(()), Ok(()), Err(Halt::Failed(RECREATED))]);
+        assert_eq!(outcomes, [Ok(()), Ok(()), Ok(()), Ok(()), Err(Halt::Recreated)]);
         assert_eq!(position.subscribe(&spec, Product::RabbitMq), start(FIRST));
     }
 
@@ -399,7 +407,8 @@ mod tests {
         let (mut position, spec) = (Position::default(), shovel(FieldTable::new(), None));
         let reconnect = |position: &mut Position, may_be_deleted| {
             position.forget_connection(may_be_deleted);
-            subscribe_after_probe(position, &spec)
+            position.enter(Stage::Offset);
+            position.subscribe(&spec, Product::RabbitMq)
         };
         assert_eq!(reconnect(&mut position, false), start(FIRST));
         (1..=4).zip(10..).for_each(|(tag, offset)| deliver(&mut position, tag, offset));
@@ -410,7 +419,7 @@ mod tests {
         }
         deliver(&mut position, 1, 12);
         position.note_ack(&Ack { tag: DeliveryTag(1), multiple: true });
-        assert_eq!((reconnect(&mut position, false), position.place().offset), (start(12_i64), Some(13)));
+        assert_eq!((reconnect(&mut position, false), position.place().offset), (start(13_i64), Some(13)));
         assert_eq!(reconnect(&mut position, true), start(FIRST));
     }
 
@@ -421,7 +430,7 @@ mod tests {
             let mut successor = Position::default();
             successor.resume(position.place());
             assert!(successor.suggests_stream() && successor.place() == position.place());
-            subscribe_after_probe(&mut successor, &spec)
+            successor.subscribe(&spec, Product::RabbitMq)
         };
         position.subscribe(&spec, Product::RabbitMq);
         position.check_declared(&spec, false).unwrap();

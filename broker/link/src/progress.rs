@@ -22,7 +22,8 @@ pub struct StreamPlace {
     pub landmark: Option<Landmark>,
 }
 
-/// A message that a stream is known to have. One that has been deleted and declared again has the same offsets, but is younger.
+/// A message that a stream is known to have. One that has been deleted and declared again has the same offsets, but lacks it
+/// or is younger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Landmark {
     pub offset: i64,

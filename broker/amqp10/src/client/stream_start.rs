@@ -5,13 +5,15 @@
 
 use fe2o3_amqp_types::definitions::AmqpError;
 use fe2o3_amqp_types::messaging::FilterSet;
-use fe2o3_amqp_types::performatives::Open;
+use fe2o3_amqp_types::performatives::{Attach, Open};
 use fe2o3_amqp_types::primitives::{Symbol, Value};
 use serde_amqp::described::Described;
 use serde_amqp::descriptor::Descriptor;
 use understudy_protocol::stream::StreamStart as Start;
 
 use crate::error::Error;
+
+const STREAM_CAPABILITY: &str = "AMQP_FILTEX_PROP_V1_0";
 
 #[derive(Default)]
 pub(super) struct StreamStart {
@@ -20,6 +22,8 @@ pub(super) struct StreamStart {
     /// This connection or an earlier one has found a stream of Understudy.
     is_stream: bool,
     mode: Mode,
+    /// Since 4.2, RabbitMQ offers [`STREAM_CAPABILITY`] on the links of streams, and on no others.
+    marks_streams: bool,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -35,7 +39,7 @@ enum Mode {
 
 impl StreamStart {
     pub(super) fn new(offset_name: &str, start: Option<Start>, is_stream: bool) -> Self {
-        Self { offset_name: Some(offset_name.to_owned()), start, is_stream, mode: Mode::Unfiltered }
+        Self { offset_name: Some(offset_name.to_owned()), start, is_stream, ..Self::default() }
     }
 
     pub(super) fn gives_offset(&self) -> bool {
@@ -63,6 +67,7 @@ impl StreamStart {
             "RabbitMQ" => Mode::Given,
             _ => Mode::Unfiltered,
         };
+        self.marks_streams = !["4.0.", "4.1."].iter().any(|series| property("version").starts_with(series));
     }
 
     pub(super) fn filters(&self) -> Option<FilterSet> {
@@ -88,8 +93,14 @@ impl StreamStart {
         }
     }
 
-    pub(super) fn note_attached(&mut self) {
+    pub(super) fn note_attached(&mut self, attach: &Attach) {
         self.is_stream |= self.mode == Mode::Stored;
+        // The messages of an ordinary queue may have offsets too, from a stream that they have passed.
+        let is_marked: bool =
+            attach.offered_capabilities.iter().flat_map(|all| &all.0).any(|it| it.as_str() == STREAM_CAPABILITY);
+        if self.mode == Mode::Given && self.marks_streams && !is_marked {
+            self.withdraw();
+        }
     }
 
     /// Whether Understudy has refused the link because the address names no stream.

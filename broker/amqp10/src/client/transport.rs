@@ -312,7 +312,7 @@ impl Transport {
                     if self.role() == Role::Receiver { attach.source.is_some() } else { attach.target.is_some() };
                 if exists {
                     self.phase = Phase::Attached;
-                    self.start.note_attached();
+                    self.start.note_attached(attach);
                 }
             }
             (Phase::Attach | Phase::Attached, Performative::Flow(flow)) => {

@@ -7,7 +7,7 @@ use understudy_protocol::stream::StreamStart;
 
 use super::{End, Link, Pause, peer_of};
 use crate::peer::Failure;
-use crate::position::Halt;
+use crate::position::{Halt, Stage};
 use crate::receipts::{MAX_PREFETCH, Receipts};
 use crate::removal::Remover;
 use crate::source::{Subscription, upstream_bindings};
@@ -16,6 +16,9 @@ use crate::spec::Kind;
 /// The bindings at the source are made again after this time, plus [`REBIND_TIME`] for each of them.
 pub(super) const REBIND_INTERVAL: Duration = Duration::from_secs(10);
 const REBIND_TIME: Duration = Duration::from_millis(100);
+
+const RECREATED: &str = "source: the stream lacks the last message that the shovel read, so it may have been declared again; \
+    the shovel reads it from its first message";
 
 impl Link {
     /// Subscribes once the destination is ready, and sends the acknowledgements that are due.
@@ -93,13 +96,16 @@ impl Link {
     }
 
     pub(super) fn halt_source(&mut self, now: Duration, halt: Halt) {
-        match halt {
-            Halt::Failed(reason) => self.fail(now, End::Source, &Failure::new(reason)),
-            Halt::Probed => {
-                self.drop_end(now, End::Source, &Failure::new("the stream was probed"), Some(Duration::ZERO));
-                self.position.note_probed();
+        let stage: Stage = match halt {
+            Halt::Failed(reason) => return self.fail(now, End::Source, &Failure::new(reason)),
+            Halt::Recreated => {
+                self.failures[End::Source as usize] = Some(RECREATED.into());
+                Stage::Offset
             }
-        }
+            Halt::Next(stage) => stage,
+        };
+        self.drop_end(now, End::Source, &Failure::new("the shovel needs another start"), Some(Duration::ZERO));
+        self.position.enter(stage);
     }
 
     pub(super) fn rebind(&mut self, now: Duration) {
