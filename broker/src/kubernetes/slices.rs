@@ -12,6 +12,7 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::{Client, Error};
 use serde_json::json;
 use tokio::sync::watch;
+use understudy_lease::api_error_text;
 use understudy_node::{NodeStatus, RoleStatus};
 use understudy_record::Epoch;
 
@@ -24,10 +25,10 @@ const SLICE_SUFFIXES: [&str; 2] = ["primary", "primary-2"];
 /// The operator writes the slices at the same moment, so a conflict is normal.
 const MAX_CONFLICTS: u32 = 3;
 
-/// How often a primary that has published a backup offers its own address again, and looks for another backup.
+/// How often a refused primary offers its own address again, and looks for another backup.
 const RELAY_RETRY: Duration = Duration::from_secs(1);
 
-/// A primary's epoch, and its connected in-sync backups.
+/// A primary's epoch, and its connected backups, with those in sync first.
 #[derive(Clone, PartialEq)]
 pub(super) struct Lead {
     epoch: Epoch,
@@ -37,7 +38,8 @@ pub(super) struct Lead {
 impl Lead {
     pub(super) fn of(status: &NodeStatus) -> Option<Self> {
         let RoleStatus::Primary { followers, .. } = &status.role else { return None };
-        let backups = followers.iter().filter(|it| it.in_sync).map(|it| it.identity.name.to_string());
+        let those = |in_sync: bool| followers.iter().filter(move |it| it.in_sync == in_sync);
+        let backups = those(true).chain(those(false)).map(|it| it.identity.name.to_string());
         Some(Self { epoch: status.epoch, backups: backups.collect() })
     }
 }
@@ -65,56 +67,57 @@ impl Slices {
 
     /// Publishes each epoch in which this replica is the primary, until the sender is dropped.
     pub(super) async fn follow(self, mut leads: watch::Receiver<Option<Lead>>) {
-        let (mut published, mut relay): (Option<Epoch>, Option<String>) = (None, None);
+        let (mut published, mut logged): (Option<Epoch>, String) = (None, String::new());
         loop {
             let is_due = |lead: &Option<Lead>| lead.as_ref().is_some_and(|it| Some(it.epoch) != published);
             let Ok(Some(lead)) = leads.wait_for(is_due).await.map(|it| it.clone()) else { return };
-            match bounded(self.route(&lead)).await {
-                Ok(None) => (published, relay) = (Some(lead.epoch), None),
-                Ok(Some(backup)) => {
-                    if relay.replace(backup.clone()).as_ref() != Some(backup) {
-                        tracing::warn!(
-                            "{backup} relays the Service's clients until an operator lists this pod's address"
-                        );
-                    }
-                    tokio::time::sleep(RELAY_RETRY).await;
+            let (problem, pause): (String, Duration) = match bounded(self.offer(lead.epoch, &self.own)).await {
+                Ok(None) => {
+                    (published, logged) = (Some(lead.epoch), String::new());
+                    continue;
                 }
-                Err(error) => {
-                    tracing::warn!("cannot update the failover Service's EndpointSlice: {error}");
-                    tokio::time::sleep(RETRY).await;
-                }
+                Ok(Some(refusal)) => match self.publish_backup(&lead).await {
+                    Some(backup) => (format!("{refusal}; {backup} relays the clients meanwhile"), RELAY_RETRY),
+                    None => (refusal, RELAY_RETRY),
+                },
+                Err(error) => (error, RETRY),
+            };
+            if problem != logged {
+                tracing::warn!("cannot update the failover Service's EndpointSlice: {problem}");
+                logged = problem;
             }
+            tokio::time::sleep(pause).await;
         }
     }
 
-    /// Publishes this pod, or else the first backup that the API server accepts, and returns that.
-    async fn route<'a>(&self, lead: &'a Lead) -> Result<Option<&'a String>, Error> {
-        let refusal: Error = match self.publish(lead.epoch, &self.own).await {
-            Err(error) if has_code(&error, 403) => error,
-            outcome => return outcome.map(|()| None),
-        };
+    /// Publishes the first backup that the API server accepts, and returns its name.
+    async fn publish_backup<'a>(&self, lead: &'a Lead) -> Option<&'a String> {
         for backup in &lead.backups {
-            let Some(target) = self.find(backup).await? else { continue };
-            match self.publish(lead.epoch, &target).await {
-                Err(error) if has_code(&error, 403) => {}
-                outcome => return outcome.map(|()| Some(backup)),
+            if let Ok(target) = bounded(self.find(backup)).await
+                && !target.ips.is_empty()
+                && bounded(self.publish(lead.epoch, &target)).await.is_ok()
+            {
+                return Some(backup);
             }
         }
-        Err(refusal)
+        None
     }
 
-    /// `None` if the pod is gone or has no address.
-    async fn find(&self, name: &str) -> Result<Option<Target>, Error> {
+    async fn find(&self, name: &str) -> Result<Target, Error> {
         // Brokers may only patch their pods. An empty patch changes nothing and returns the pod.
         let Pod { metadata, spec, status } =
-            match self.pods.patch(name, &PatchParams::default(), &Patch::Merge(json!({}))).await {
-                Err(error) if has_code(&error, 404) => return Ok(None),
-                pod => pod?,
-            };
+            self.pods.patch(name, &PatchParams::default(), &Patch::Merge(json!({}))).await?;
         let ips = status.and_then(|it| it.pod_ips).into_iter().flatten().filter_map(|it| it.ip.parse().ok());
         let pod = ObjectReference { name: metadata.name, uid: metadata.uid, ..self.own.pod.clone() };
-        let target = Target { ips: ips.collect(), node: spec.and_then(|it| it.node_name), pod };
-        Ok(Some(target).filter(|it| !it.ips.is_empty()))
+        Ok(Target { ips: ips.collect(), node: spec.and_then(|it| it.node_name), pod })
+    }
+
+    /// Returns the reason if the API server forbids the target.
+    async fn offer(&self, epoch: Epoch, target: &Target) -> Result<Option<String>, Error> {
+        match self.publish(epoch, target).await {
+            Err(error) if has_code(&error, 403) => Ok(Some(api_error_text(&error))),
+            outcome => outcome.map(|()| None),
+        }
     }
 
     async fn publish(&self, epoch: Epoch, target: &Target) -> Result<(), Error> {
@@ -190,9 +193,9 @@ mod tests {
     async fn each_slice_gets_the_address_of_its_family_and_the_pods_uid() {
         let api = FakeApi::default();
         let slices = dual_stack(&api);
-        slices.route(&lead(3, &[])).await.unwrap();
+        slices.offer(Epoch(3), &slices.own).await.unwrap();
         assert_eq!(api.take_writes(), [""; 0], "the slices have a later epoch");
-        slices.route(&lead(5, &[])).await.unwrap();
+        slices.offer(Epoch(5), &slices.own).await.unwrap();
         for (name, ip) in [("orders-primary", "2001:db8::7"), ("orders-primary-2", "192.0.2.7")] {
             let endpoint = &api.get(&format!("{SLICES}/{name}")).unwrap()["endpoints"][0];
             assert_eq!((&endpoint["addresses"], &endpoint["targetRef"]["uid"]), (&json!([ip]), &json!("p-1")));
@@ -238,9 +241,9 @@ mod tests {
         let api = FakeApi::default();
         let slices = dual_stack(&api);
         api.fail_next(Access::Write, Fault::Status(409));
-        assert_eq!(bounded(slices.route(&lead(5, &[]))).await, Ok(None));
+        assert_eq!(bounded(slices.offer(Epoch(5), &slices.own)).await, Ok(None));
         assert_eq!(api.take_writes().len(), 3);
         api.fail_next(Access::Write, Fault::Status(403));
-        assert_eq!(bounded(slices.route(&lead(6, &[]))).await, Err("injected fault (HTTP 403)".into()));
+        assert_eq!(bounded(slices.offer(Epoch(6), &slices.own)).await, Ok(Some("injected fault (HTTP 403)".into())));
     }
 }
