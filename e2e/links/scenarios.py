@@ -151,6 +151,8 @@ def recreated(pair: Pair) -> str:
     # The first new stream has the same messages up to the old offset, the second has others, and the third does not reach it.
     for numbers in (range(20), range(100, 130), range(200, 203)):
         with pair.without_links():
+            # A stream's age is compared in whole seconds, so the next one must begin.
+            time.sleep(1 - time.time() % 1)
             with channel(pair.there) as opened:
                 opened.queue_delete("again")
             publish(numbers)
