@@ -421,6 +421,8 @@ impl StorageFile for SimFile {
                     file.cached_only.push(offset + on_disk..offset + bytes.len());
                 }
             }
+            // What was overwritten may have been cut off since. An append in its place is dirty.
+            file.forget_cached_only(file.data.len()..usize::MAX);
             return failed;
         }
         let changes = std::mem::take(&mut file.unsynced);
@@ -476,5 +478,26 @@ impl StorageFile for SimFile {
         file.forget_cached_only(len..usize::MAX);
         file.unsynced.push(Change::Truncate(len));
         if dies { Err(no_power()) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_sync_loses_nothing_that_is_appended_later() {
+        let storage = SimStorage::new();
+        storage.overwrite("log", b"ab..");
+        let file = storage.open("log").unwrap();
+        file.write_at(&mut [IoSlice::new(b"xx")], 2).unwrap();
+        file.truncate(2).unwrap();
+        storage.set_faults(Faults { sync_error_after: Some(0), ..Faults::default() });
+        file.sync_data().unwrap_err();
+        file.sync_data().unwrap();
+        file.append(&mut [IoSlice::new(b"cd")]).unwrap();
+        file.sync_data().unwrap();
+        storage.crash(0);
+        assert_eq!(storage.read("log").unwrap(), b"abcd");
     }
 }
