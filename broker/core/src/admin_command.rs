@@ -167,6 +167,8 @@ pub enum AdminCommand {
     RemoveSpreadObject(SpreadObject),
     /// Purges up to [`MESSAGES_PER_SLICE`](crate::MESSAGES_PER_SLICE) messages from this set's fragment of a queue.
     PurgeFragment(SpreadObject),
+    /// Makes this primary refuse additions to its group's catalog with this reason, or accept them again. It is not logged.
+    LimitCatalog(Option<String>),
     /// Purges one slice of the messages up to this index that wait for no consumer: the delayed messages of an exchange, or
     /// the retained dead letters of a queue. Changes nothing once none is left.
     PurgeWaiting {

@@ -198,6 +198,7 @@ impl Applied {
             vhosts,
             moving,
             problems: applied.problems.clone(),
+            lack_of_room: None,
         };
         let standing = Standing {
             history: tenure.history().clone(),

@@ -23,6 +23,9 @@ pub struct Report {
     /// The virtual host that it is sending.
     pub moving: Option<(String, MoveProgress)>,
     pub problems: Vec<String>,
+    /// Why nothing more may be added to the catalog, which it has to store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lack_of_room: Option<String>,
 }
 
 /// One virtual host in one set.

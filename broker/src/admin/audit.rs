@@ -101,7 +101,7 @@ fn describe(command: &AdminCommand) -> Option<String> {
         GiveUp { records } => {
             format!("give up the messages of the damaged records {:?}", Vec::from_iter(records.iter().map(|it| it.0)))
         }
-        DisconnectUser { .. } | RepairGroup(_) | RemoveSpreadObject(_) | PurgeFragment(_) => {
+        DisconnectUser { .. } | RepairGroup(_) | RemoveSpreadObject(_) | PurgeFragment(_) | LimitCatalog(_) => {
             "an internal change".to_owned()
         }
         DeclareExchange { .. } | DeclareQueue { .. } | Bind(_) | SetGroup { .. } | Assign { .. } => return None,

@@ -42,6 +42,8 @@ struct Rounds {
     exchanges: BTreeMap<String, AbortOnDropHandle<()>>,
     /// The state and the problem of each set, as they were last logged.
     logged: BTreeMap<String, (SetState, Option<String>)>,
+    /// The core is known to accept additions to the catalog.
+    is_unlimited: bool,
 }
 
 /// The first set's configuration, which is read again only after a change.
@@ -60,8 +62,8 @@ pub(super) async fn run(group: Arc<Group>) {
             while !group.is_first() {
                 _ = view.changed().await; // `group` holds the sender
             }
-            let (results, exchanges, logged) = Default::default();
-            Rounds { group: group.clone(), configuration: None, results, exchanges, logged }.run().await;
+            let (results, exchanges, logged, is_unlimited) = Default::default();
+            Rounds { group: group.clone(), configuration: None, results, exchanges, logged, is_unlimited }.run().await;
         };
         tokio::select! {
             _ = route.changed() => {}
@@ -71,6 +73,12 @@ pub(super) async fn run(group: Arc<Group>) {
         group.board.list(&[]);
         group.membership.iter().for_each(|membership| membership.metrics.set_sets([], &Peers::new()));
     }
+}
+
+/// An unreachable set does not count, so that it cannot stop changes for good.
+fn lack_of_room(peers: &Peers) -> Option<String> {
+    let mut reached = peers.iter().filter(|(_, peer)| peer.error.is_none());
+    reached.find_map(|(set, peer)| Some(format!("in set '{set}', {}", peer.report.lack_of_room.as_ref()?)))
 }
 
 impl Rounds {
@@ -109,14 +117,26 @@ impl Rounds {
         _ = group.board.with(Coordinator::begin_round); // the first step creates it
         let (mut refusals, mut first_refusal, mut has_changed) = (Vec::new(), None, false);
         while let Some(commands) = self.step(&refusals).await? {
+            // A recovery must not wait for room, because deletions wait for the recovery.
+            self.limit_catalog(None).await?;
             refusals = group.node.run(commands).await?;
             (first_refusal, has_changed) = (first_refusal.or(refusals.first().cloned()), true);
         }
+        self.limit_catalog(lack_of_room(&group.board.peers())).await?;
         group.refresh_view().await?;
         if has_changed && first_refusal.is_none() {
             group.board.announce();
         }
         Ok(first_refusal)
+    }
+
+    async fn limit_catalog(&mut self, refusal: Option<String>) -> Result<(), Status> {
+        let accepts: bool = refusal.is_none();
+        if !(std::mem::take(&mut self.is_unlimited) && accepts) {
+            self.group.node.run(vec![AdminCommand::LimitCatalog(refusal)]).await?;
+        }
+        self.is_unlimited = accepts;
+        Ok(())
     }
 
     async fn step(&mut self, refusals: &[String]) -> Result<Option<Vec<AdminCommand>>, Status> {

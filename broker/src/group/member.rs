@@ -70,12 +70,14 @@ impl Group {
         directions: &Directions,
     ) -> Result<(Report, Standing, Option<wire::SetConfiguration>), Status> {
         let wants_copy = directions.wants_copy();
-        let read_copy = move |core: &Core, local: &Local| wants_copy.then(|| catalog_definitions(core, local));
-        let (local, copy) = self.read_committed(read_copy).await?;
+        let read = move |core: &Core, local: &Local| {
+            (wants_copy.then(|| catalog_definitions(core, local)), core.lack_of_configuration_room())
+        };
+        let (local, (copy, lack_of_room)) = self.read_committed(read).await?;
         let copy = copy.map(|definitions| configuration(definitions, local.tenure.log()));
         let primary = self.node.shared().status.borrow().me.name.to_string();
         let (report, standing) = applied.report(local, primary, directions);
-        Ok((report, standing, copy))
+        Ok((Report { lack_of_room, ..report }, standing, copy))
     }
 
     /// Changes a virtual host in one set. Returns the reason for a refusal.

@@ -36,6 +36,11 @@ impl Core {
         self.on_primary(|primary| primary.shared_mut().1.disk_watermark = bytes);
     }
 
+    /// Why there is no room for more users, permissions, policies, parameters or virtual hosts.
+    pub fn lack_of_configuration_room(&self) -> Option<String> {
+        self.primary()?.check_configuration_room().err()
+    }
+
     /// Whether the command and the connection's later ones must wait. Ask again when [`Self::disk_grants`] has changed.
     #[inline]
     pub fn waits_for_disk(&self, id: ConnectionId, channel: ChannelId, command: &Command) -> bool {

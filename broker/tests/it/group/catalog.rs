@@ -8,7 +8,7 @@ use understudy_protocol::discovery::redirected_set;
 use understudy_protocol::{ClientConfig, ClientEnd};
 
 use super::{GROUP, Group, Set, add_vhost};
-use crate::harness::{Client, await_true};
+use crate::harness::{Client, SmallDisk, await_true};
 
 const NONE: &Value = &Value::Null;
 
@@ -293,4 +293,31 @@ pub(super) fn same_definitions(group: &Group) -> wire::Definitions {
 pub(super) fn assert_refused(set: &Set, method: &str, path: &str, body: &Value, reason: &str) {
     let answer = set.expect(409, method, &format!("{GROUP}{path}"), body);
     assert!(answer["reason"].as_str().unwrap().contains(reason), "{answer}");
+}
+
+#[test]
+fn a_set_in_a_disk_alarm_limits_additions_to_the_catalog_but_no_deletions() {
+    let root = tempfile::tempdir().unwrap();
+    let Some(disk) = SmallDisk::mount(root.path(), 8) else { return };
+    let group = Group::start_with(&[1, 1], json!([]), |settings| {
+        if settings.extra.iter().any(|it| it == "--group-set=shop-1") {
+            (settings.data, settings.through) = (root.path().to_owned(), disk.enter());
+            settings.extra.push(format!("--disk-free-watermark={}", 16 << 20));
+        }
+    });
+    let (first, path) = (&group.sets[0], |number: usize| format!("/api/global-parameters/p{number}"));
+    let body = json!({"value": "x".repeat(16_000)});
+    // The limit is a 32nd of the watermark, which the 33rd reaches.
+    (0..33).for_each(|number| _ = first.expect(201, "PUT", &path(number), &body));
+    let mut attempts = 0;
+    await_true("the first set refuses additions", || {
+        attempts += 1;
+        let (status, answer) = first.request("PUT", "/api/global-parameters/small", &json!({"value": attempts}));
+        status == 400 && answer.to_string().contains("in set 'shop-1', there is no room for more definitions")
+    });
+    first.expect(400, "PUT", "/api/users/new", &json!({"password": "secret", "tags": ""}));
+    first.expect(204, "PUT", &path(32), &body);
+    first.expect(204, "DELETE", &path(0), NONE);
+    disk.resize(root.path(), 64);
+    await_true("additions are accepted again", || first.request("PUT", &path(0), &body).0 == 201);
 }

@@ -75,6 +75,7 @@ impl Primary {
             AdminCommand::DisconnectUser { user, reason } => self.disconnect_user(&user, reason, out),
             AdminCommand::RepairGroup(repair) => self.repair(repair, out)?,
             AdminCommand::RemoveSpreadObject(object) => self.remove_spread_object(object, out),
+            AdminCommand::LimitCatalog(refusal) => self.shares.limit_catalog(refusal),
             AdminCommand::PurgeFragment(queue) => self.purge_fragment(&queue, out),
             AdminCommand::PurgeWaiting { vhost, name, is_exchange, up_to } => {
                 let vhost = self.served(planner.vhost_id(&vhost)?)?;

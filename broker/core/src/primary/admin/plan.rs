@@ -117,6 +117,7 @@ impl Planner<'_> {
             | AdminCommand::RepairGroup(_)
             | AdminCommand::RemoveSpreadObject(_)
             | AdminCommand::PurgeFragment(_)
+            | AdminCommand::LimitCatalog(_)
             | AdminCommand::PurgeWaiting { .. }
             | AdminCommand::RetryNow { .. }
             | AdminCommand::GiveUp { .. } => Vec::new(),

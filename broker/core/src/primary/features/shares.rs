@@ -49,6 +49,8 @@ pub(crate) struct Shares {
     quotas: Quotas,
     has_changed_quota: bool,
     disk: DiskShares,
+    /// Why some set of the group has no room for a larger catalog. Only the first set is told.
+    catalog_refusal: Option<String>,
     /// Whether the state takes half of its allowance, or there is an alarm.
     is_crowded: bool,
     used_bytes: u64,
@@ -101,6 +103,14 @@ impl Shares {
     /// Fails if there is no room for another user, permission, policy, parameter or virtual host.
     pub(crate) fn check_configuration(&self, state: &State, cx: &Context) -> Result<(), String> {
         self.disk.check_configuration(state, cx)
+    }
+
+    pub(crate) fn check_catalog(&self) -> Result<(), String> {
+        self.catalog_refusal.clone().map_or(Ok(()), Err)
+    }
+
+    pub(crate) fn limit_catalog(&mut self, refusal: Option<String>) {
+        self.catalog_refusal = refusal;
     }
 
     /// What the virtual host holds, and what it could add before its publishers are blocked.

@@ -46,15 +46,21 @@ impl Primary {
         }
     }
 
-    /// A set of a group refuses nothing, because later changes of the catalog, such as a deletion, would wait behind it.
+    /// A set of a group must apply the catalog, or later changes, such as a deletion, would wait. So it reports its lack of room,
+    /// and only the first set refuses.
     pub(in crate::primary) fn claim_configuration_room(&mut self, changes: &[Admin]) -> Result<Room, String> {
         let added = changes.iter().map(weigh_admin).filter(|(growth, _)| *growth == Growth::State);
         let bytes: usize = added.map(|(_, bytes)| bytes).sum();
-        if bytes == 0 || self.state.group().is_some() {
-            return Ok(Room::Included);
+        match self.state.group() {
+            _ if bytes == 0 => return Ok(Room::Included),
+            Some(_) => self.shares.check_catalog()?,
+            None => self.check_configuration_room()?,
         }
-        self.shares.check_configuration(&self.state, &self.cx)?;
         self.state.note_configured(bytes);
         Ok(Room::Granted)
+    }
+
+    pub(crate) fn check_configuration_room(&self) -> Result<(), String> {
+        self.shares.check_configuration(&self.state, &self.cx)
     }
 }
