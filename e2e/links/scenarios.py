@@ -148,7 +148,7 @@ def recreated(pair: Pair) -> str:
     with pair.without_links():
         publish(range(10, 15))
     expect(range(10, 15), 15)
-    # The first new stream has the same messages up to the old offset, the second has others, and the third does not reach it.
+    # Up to the old offset, the first new stream has the same messages, the second others, and the third too few.
     for numbers in (range(20), range(100, 130), range(200, 203)):
         with pair.without_links():
             # A stream's age is compared in whole seconds, so the next one must begin.
